@@ -18,7 +18,7 @@ pub mod clock {
 }
 
 released! {
-    files = zeta_bft_host::files::{create, create_fresh as make_anew, open_plain, open_plain_with as open_plain_for, remove, replace,
+    files = zeta_bft_host::files::{create, create_fresh as make_anew, open_no_follow as open_plain, open_no_follow_with as open_plain_for, remove, replace,
         sync_parent as sync_folder};
 }
 

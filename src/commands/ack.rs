@@ -1,6 +1,6 @@
 //! `zeta-bft ack`
 
-use super::ask::{Silence, block_on, call_operator_socket, plain};
+use super::ask::{Silence, block_on, call_warden_as_operator, replace_controls};
 use super::names::NameResolver;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
@@ -56,14 +56,14 @@ pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let names = args.name.map(|typed| candidate_names(paths, &typed)).unwrap_or_default();
     let request = AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo };
     let order = async |channel| PageServiceClient::new(channel).ack(request).await;
-    let done = block_on(async { call_operator_socket(paths, order).await.map_err(to_failure) })?;
+    let response = block_on(async { call_warden_as_operator(paths, order).await.map_err(to_failure) })?;
 
-    match done.until_ms {
+    match response.until_ms {
         Some(until_ms) => say!("Acknowledged until {}:", rfc3339_s(until_ms / 1000)),
         None => say!("No longer acknowledged:"),
     }
-    for headline in &done.headlines {
-        say!("  {}", plain(headline));
+    for headline in &response.headlines {
+        say!("  {}", replace_controls(headline));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -76,11 +76,12 @@ fn candidate_names(paths: &Paths, typed: &str) -> Vec<String> {
     vec![typed.to_owned(), typed.trim_end_matches('/').to_owned(), format!("{typed}.service")]
 }
 
-fn to_failure(silence: Silence) -> Failure {
-    match &silence {
+/// Explains why the warden did not take the acknowledgement. An older warden does not implement the call.
+fn to_failure(error: Silence) -> Failure {
+    match &error {
         Silence::Refused(status) if status.code() == Code::Unimplemented => {
             Failure::new("the running warden is too old for `ack`").hint("run `zeta-bft apply`")
         }
-        _ => silence.into_failure().code(1),
+        _ => error.into_failure().code(1),
     }
 }

@@ -10,7 +10,7 @@ use zeta_bft_adopt::{AdoptError, root_access};
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::paths::{Paths, ServiceManager};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::{self as setup, systemctl};
 use zeta_bft_untrusted as untrusted;
 
@@ -39,6 +39,7 @@ pub(crate) struct Args {
     command: Vec<String>,
 }
 
+/// Prints the plan for adopting the personas' units. With `--apply` carries it out, and with `--undo` reverts it.
 pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     check_preconditions(paths, &args)?;
     let personas = resolve_personas(paths, &args)?;
@@ -46,11 +47,11 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
 
     let say = |line: &str| say!("{line}");
-    let changer = if args.apply || args.undo { Some(Adopter::lock(paths, &say).map_err(with_hint)?) } else { None };
+    let adopter = if args.apply || args.undo { Some(Adopter::lock(paths, &say).map_err(with_hint)?) } else { None };
     if args.undo
-        && let Some(changer) = &changer
+        && let Some(adopter) = &adopter
     {
-        match changer.undo(&personas).map_err(with_hint)? {
+        match adopter.undo(&personas).map_err(with_hint)? {
             0 => say!("nothing to undo"),
             count => say!("restored {count} unit(s). zeta-bft does not guard them any more."),
         }
@@ -61,7 +62,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let request = AdoptRequest { personas, command: args.command, interval: args.interval };
     let plan = plan::build(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(with_hint)?;
     print_plan(paths, &plan);
-    for (user, units) in &plan.kept_users {
+    for (user, units) in &plan.units_by_user {
         let lines = super::ask::block_on(async { Ok(root_access::warning_lines(user, units).await) })?;
         for line in &lines {
             say!("{}", untrusted::strip_controls(line).replace(['\n', '\r'], " "));
@@ -71,7 +72,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     }
 
-    let any_step = |test: fn(&UnitDecision) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
+    let any_step = |test: fn(&UnitDecision) -> bool| plan.personas.iter().any(|entry| test(&entry.decision));
     if any_step(|step| matches!(step, UnitDecision::Refuse(_))) {
         return Err(Failure::new("some units cannot be adopted; nothing was changed").hint(
             "fix the cause, name only the other personas, or give the command of one tick: \
@@ -80,8 +81,8 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     let adopts = any_step(|step| matches!(step, UnitDecision::Adopt(_)));
-    match changer {
-        Some(changer) => changer.apply(&plan).map_err(with_hint)?,
+    match adopter {
+        Some(adopter) => adopter.apply(&plan).map_err(with_hint)?,
         None if adopts => {
             say!("Nothing was changed. To carry out this plan, run the same command with --apply.");
             return Ok(ExitCode::SUCCESS);
@@ -89,7 +90,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         None => {}
     }
 
-    if !adopts && !any_step(|step| matches!(step, UnitDecision::Adopted)) {
+    if !adopts && !any_step(|step| matches!(step, UnitDecision::AlreadyAdopted)) {
         say!("Nothing to adopt.");
     } else if setup::is_initialised(paths) {
         say!("\nnext: check the result with `zeta-bft quorum`. To revert: zeta-bft adopt --undo");
@@ -120,6 +121,7 @@ fn resolve_personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failur
     args.personas.iter().map(resolve).collect()
 }
 
+/// Fails, with a hint, if `adopt` cannot run with these arguments, as this user or on this machine.
 fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
     let (problem, hint) = if ServiceManager::for_paths(paths) == ServiceManager::Up {
         ("`adopt` works on this node's systemd units", "run it without `--dir` and ZETA_BFT_DIR")
@@ -129,9 +131,9 @@ fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
         ("only root can change units", "run it with sudo")
     } else if args.undo {
         return Ok(());
-    } else if platform().is_nixos() {
+    } else if current_platform().is_nixos() {
         ("units on NixOS come from its configuration", "set the personas' options in the zeta-bft NixOS module")
-    } else if !systemctl::is_booted() {
+    } else if !systemctl::is_systemd_running() {
         ("systemd is not running", "run `adopt` on the node that has the units")
     } else if !Path::new(INSTALLED_PROGRAM).exists() {
         ("/usr/bin/zeta-bft does not exist", "install the zeta-bft package first")
@@ -141,13 +143,14 @@ fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
     Err(Failure::new(problem).hint(hint))
 }
 
+/// Prints what would happen to each persona's unit. If any is to be adopted, also warns of personas that share a user.
 fn print_plan(paths: &Paths, plan: &AdoptionPlan) {
     let mut adopts = false;
     for entry in &plan.personas {
         let persona = &entry.persona;
         let unit = &entry.unit;
-        match &entry.step {
-            UnitDecision::Adopted => say!("{persona}: {unit} is already adopted"),
+        match &entry.decision {
+            UnitDecision::AlreadyAdopted => say!("{persona}: {unit} is already adopted"),
             UnitDecision::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),
             UnitDecision::Refuse(reason) => {
                 say!("{persona}: cannot adopt {unit}: {}", untrusted::strip_controls(&reason.to_string()))
@@ -189,7 +192,9 @@ fn with_hint(error: AdoptError) -> Failure {
         AdoptError::UnknownPersona { .. } => "add its [personas.NAME] section to node.toml first".to_owned(),
         AdoptError::RolledBack { unit, .. } => format!("see `journalctl -u {unit}` and `systemctl cat {unit}`"),
         AdoptError::Command(_) | AdoptError::Io { .. } => "fix the cause, then run the same command again".to_owned(),
-        AdoptError::Reply { .. } | AdoptError::Locked | AdoptError::Repairing => return Failure::new(error),
+        AdoptError::InvalidSystemdReply { .. } | AdoptError::Locked | AdoptError::RepairRunning => {
+            return Failure::new(error);
+        }
     };
     Failure::new(error).hint(hint)
 }

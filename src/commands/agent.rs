@@ -29,13 +29,14 @@ pub struct Args {
     try_probe: bool,
 }
 
+/// Runs the persona's agent until it is stopped, on systemd or under `up`. With `--try-probe`, only runs one probe.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if args.try_probe {
         return try_probe();
     }
 
     daemon::start_log();
-    loaded::publish(paths, &Daemon::Agent(args.persona.clone()));
+    loaded::publish_stamp(paths, &Daemon::Agent(args.persona.clone()));
     let (settings, roster) = daemon::load_committee(paths)?;
     let key = daemon::load_key(paths, paths.persona_key(&args.persona))
         .map_err(|error| Failure::new(error).hint(RESTORE_KEY_HINT))?;

@@ -1,6 +1,6 @@
 //! `zeta-bft approve`
 
-use super::ask::{operator_client, send_order};
+use super::ask::{operator_client, send_order_and_print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::types::EpisodeId;
@@ -20,5 +20,5 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let request = ApproveRequest { episode: args.episode.to_string(), reason: args.reason };
-    send_order(paths, async |channel| operator_client(channel).approve(request).await)
+    send_order_and_print(paths, async |channel| operator_client(channel).approve(request).await)
 }

@@ -1,7 +1,7 @@
 //! Queries the running daemons, with timeouts, and explains failures to the operator.
 
 pub use crate::compat::cli::{Inspect, Operator, inspect, order}; // released path
-pub use zeta_bft_cli::output::{json_line, plain, print, print_to_reader, say};
+pub use zeta_bft_cli::output::{json_line, print, print_if_open, replace_controls, say};
 
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
@@ -16,7 +16,7 @@ use tonic::{Code, Response, Status, Streaming};
 use zeta_bft_core::protocol::types::{NameError, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{UnixConnectError, connect_quietly, connect_with_keep_alive};
+use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_keep_alive, connect_with_rare_pings};
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::grpc::tls::{self, ExpectedServer, KeyHolder, TlsIdentity, TlsMaterial, TlsMaterialError, TlsPaths};
 use zeta_bft_net::keys;
@@ -79,7 +79,7 @@ pub enum Silence {
     NoConnection(#[from] UnixConnectError),
     #[error(transparent)]
     NotThere(#[from] tls::TlsConnectError),
-    #[error("{}", plain(.0.message()))]
+    #[error("{}", replace_controls(.0.message()))]
     Refused(Box<Status>),
     /// The daemon did not answer in time.
     #[error("no answer within {} s", .0.as_secs())]
@@ -124,11 +124,13 @@ where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let is_warden = socket.ends_with("warden/inspect.sock");
-    let is_slow = || is_warden && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
+    let is_slow = || is_warden && socket.ancestors().nth(2).is_some_and(slowness::is_slow_node_reported);
     let keep_alive = if is_slow() { SLOW_NODE_EXTRA_TIMEOUT } else { PATIENCE };
 
-    let mut query =
-        pin!(async { response_body(question(connect_with_keep_alive(socket, keep_alive).await?.channel).await) });
+    let mut query = pin!(async {
+        let channel = connect_with_keep_alive(socket, keep_alive).await?.channel;
+        response_body(question(channel).await)
+    });
     match with_timeout(PATIENCE, &mut query).await {
         Err(Silence::TimedOut(_)) if is_slow() => tokio::time::timeout(SLOW_NODE_EXTRA_TIMEOUT, query)
             .await
@@ -188,15 +190,15 @@ impl Remote {
             return Err(Failure::new(format!("{address} does not resolve to an IP address")).code(3));
         };
 
-        let place = TlsPaths::of_inspector(directory);
+        let tls_paths = TlsPaths::of_inspector(directory);
         let invalid_identity = |error: TlsMaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };
         let key = keys::load(&directory.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
-        TlsMaterial::read(&place)
-            .and_then(|material| material.check_own(&key.public(), &place))
+        TlsMaterial::read(&tls_paths)
+            .and_then(|material| material.check_own(&key.public(), &tls_paths))
             .map_err(invalid_identity)?;
-        Ok(Self { identity: TlsIdentity::new(place, &key)?, address })
+        Ok(Self { identity: TlsIdentity::new(tls_paths, &key)?, address })
     }
 
     /// Queries the agent. Also returns its identity, from its certificate.
@@ -213,29 +215,31 @@ impl Remote {
 }
 
 /// Sends an operator command to the warden and prints its answer.
-pub(crate) fn send_order<F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<ExitCode, Failure>
+pub(crate) fn send_order_and_print<F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<ExitCode, Failure>
 where
     F: Future<Output = Result<Response<v1::OperatorResponse>, Status>>,
 {
-    let done =
-        block_on(async { call_operator_socket(paths, order).await.map_err(|silence| silence.into_failure().code(1)) })?;
-    print(&Terminal::stdout().wrap_lines(&format!("{}\n", plain(&done.text))))?;
+    let response = block_on(async {
+        call_warden_as_operator(paths, order).await.map_err(|silence| silence.into_failure().code(1))
+    })?;
+    print(&Terminal::stdout().wrap_lines(&format!("{}\n", replace_controls(&response.text))))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Makes one call on the warden's operator socket. After a timeout, the warden may still carry out the order.
 /// `zeta-bft quorum` shows whether it did.
-pub(super) async fn call_operator_socket<T, F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<T, Silence>
+pub(super) async fn call_warden_as_operator<T, F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<T, Silence>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     with_timeout(ORDER_TIMEOUT, async {
-        let channel = connect_quietly(&paths.operator_socket()).await?.channel;
+        let channel = connect_with_rare_pings(&paths.operator_socket()).await?.channel;
         response_body(order(channel).await)
     })
     .await
 }
 
+/// The message of a gRPC response. An error status counts as the daemon's refusal.
 pub(super) fn response_body<T>(answer: Result<Response<T>, Status>) -> Result<T, Silence> {
     answer.map(Response::into_inner).map_err(|status| Silence::Refused(Box::new(status)))
 }

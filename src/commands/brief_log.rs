@@ -1,6 +1,6 @@
 //! The default log of `up` and its children: events, pages, warnings and errors, one short line each.
 
-use super::ask::plain;
+use super::ask::replace_controls;
 use std::fmt::{self, Write as _};
 use std::sync::OnceLock;
 use tracing::field::{Field, Visit};
@@ -37,9 +37,10 @@ pub(super) fn process_name() -> Option<&'static str> {
     PROCESS.get().map(String::as_str)
 }
 
+/// The brief log's filter: the events of `up`, and all warnings but those of the modules in [`ERRORS_ONLY`].
 pub(super) fn filter() -> EnvFilter {
     let errors_only = ERRORS_ONLY.map(|module| format!("{module}=error")).join(",");
-    EnvFilter::new(format!("warn,{errors_only},{}=info", events::TARGET))
+    EnvFilter::new(format!("warn,{errors_only},{}=info", events::LOG_TARGET))
 }
 
 pub(super) struct BriefFormat {
@@ -56,14 +57,27 @@ where
         event.record(&mut text);
         let EventText { message, fields } = text;
         let process = self.process;
-        let line = match *event.metadata().level() {
-            _ if event.metadata().name() == zeta_bft_paging::pager::LOG_EVENT => message,
-            Level::ERROR => format!("{process}: error: {message}{fields}"),
-            Level::WARN => format!("{process}: warning: {message}{fields}"),
-            _ => message + &fields,
+        let is_page = event.metadata().name() == zeta_bft_paging::pager::LOG_EVENT;
+        let line = if is_page {
+            message
+        } else {
+            match *event.metadata().level() {
+                Level::ERROR => format!("{process}: error: {message}{fields}"),
+                Level::WARN => format!("{process}: warning: {message}{fields}"),
+                _ => message + &fields,
+            }
         };
+
+        // Begin the line with the time of day in UTC.
         let seconds = clock::since_unix_epoch().as_secs();
-        writeln!(writer, "{:02}:{:02}:{:02}Z {}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60, plain(&line))
+        writeln!(
+            writer,
+            "{:02}:{:02}:{:02}Z {}",
+            seconds / 3600 % 24,
+            seconds / 60 % 60,
+            seconds % 60,
+            replace_controls(&line)
+        )
     }
 }
 

@@ -12,7 +12,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::InspectorName;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
 use zeta_bft_net::keys::KeyFileError;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::certificates::{Ca, CertifyError, check_agents};
 
 /// Issue or renew TLS certificates for the agents, or for a read-only remote client.
@@ -35,6 +35,7 @@ pub struct Args {
     into: Option<PathBuf>,
 }
 
+/// Issues a client certificate with `--inspector`, or else the agents' certificates, and prints the next steps.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     // Every agent's user must be able to read the certificates, whatever the shell's umask.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
@@ -60,7 +61,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     if settings.tcp.is_empty() {
-        say!("  no agent listens on TCP yet: {}", platform().add_table_advice("tcp.NAME", paths.node_toml()));
+        say!("  no agent listens on TCP yet: {}", current_platform().add_table_advice("tcp.NAME", paths.node_toml()));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -94,22 +94,23 @@ pub(super) fn run_mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failur
         None => return show_mode(paths),
     };
 
-    let result = run_request(paths, &ChangeRequest::Mode(mode), &args.options);
+    let result = run_request(paths, &ChangeRequest::SetMode(mode), &args.options);
     if result.is_err() && mode == Mode::Observe {
         complain!("note: repairs may still be on; stop them now with `zeta-bft hold --all --reason TEXT`");
     }
     result
 }
 
+/// Prints the running warden's mode, or the configured one if the warden does not answer. Notes if the two differ.
 fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
     let configured = zeta_bft_config::load(paths).map(|settings| settings.policy.mode);
-    let Some(view) = change::committee::query_view(paths) else {
+    let Some(view) = change::committee::query_quorum_view(paths) else {
         say!("{}", configured.map_err(super::config_failure)?.as_str());
         complain!("note: this is the configured mode; the warden does not answer");
         return Ok(ExitCode::SUCCESS);
     };
 
-    say!("{}", super::ask::plain(&view.mode));
+    say!("{}", super::ask::replace_controls(&view.mode));
     if let Ok(configured) = configured
         && view.mode != configured
     {
@@ -129,10 +130,10 @@ pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Fa
         {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
-        MemberCommand::Add { member, options } => run_request(paths, &ChangeRequest::Add(member), &options),
+        MemberCommand::Add { member, options } => run_request(paths, &ChangeRequest::AddMember(member), &options),
         MemberCommand::Remove { name, quorum, options } => {
             let name = super::names::resolve_persona_or_former(paths, &name)?;
-            run_request(paths, &ChangeRequest::Remove { name, q: quorum }, &options)
+            run_request(paths, &ChangeRequest::RemoveMember { name, q: quorum }, &options)
         }
     }
 }
@@ -152,6 +153,7 @@ pub(super) fn run_rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitC
     run_request(paths, &ChangeRequest::RotateKey(owner), &options)
 }
 
+/// Carries out a change to the committee, and prints its progress.
 pub(super) fn run_request(
     paths: &Paths,
     request: &ChangeRequest,

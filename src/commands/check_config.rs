@@ -32,6 +32,8 @@ pub struct Args {
     file: Option<PathBuf>,
 }
 
+/// Validates the given file, or else this node's whole setup, and prints each note, warning and error. If there is no
+/// error, also prints a summary of the configuration.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let mut findings = Vec::new();
     let (settings, sources) = match &args.file {
@@ -68,10 +70,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("note: {id}: {message}");
         }
     }
-    for note in clis::setup_notes(&settings).into_iter().chain(config::limits::ineffective_limit_notes(&settings)) {
+    for note in clis::cli_setup_notes(&settings).into_iter().chain(config::limits::ineffective_limit_notes(&settings)) {
         complain!("note: {note}");
     }
-    for (family, text) in clis::shared_families(&settings) {
+    for (family, text) in clis::shared_model_family_warnings(&settings) {
         complain!("warning: {family}: {text}");
         complain!("  fix: {}", clis::SHARED_FAMILY_FIX);
     }

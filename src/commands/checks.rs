@@ -25,6 +25,8 @@ pub struct Args {
     crash: bool,
 }
 
+/// Runs the evidence service until it is stopped, or exits at once if nothing needs it. With `--crash`, only answers
+/// one request about a crashed unit.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     if ServiceManager::for_paths(paths) == ServiceManager::Up {
@@ -39,7 +41,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     let has_checks = settings.runbooks.iter().any(collector::has_work_for);
     let has_diagnosis = settings.diagnosis.is_some();
-    if !settings.needs_checks() {
+    if !settings.needs_checks_service() {
         tracing::info!("no runbook needs the evidence service; exiting");
         return Ok(ExitCode::from(collector::NOTHING_TO_DO));
     }
@@ -57,6 +59,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Answers one request for how a unit's run ended. systemd passes the client's connection as standard input.
 fn answer_crash_request(settings: &Settings) -> Result<ExitCode, Failure> {
     let stream = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     stream.set_nonblocking(true)?;

@@ -49,7 +49,7 @@ pub fn start_log() {
 
 /// Starts logging in the selected format, unless logging has already started. Text and JSON output go to `writer`,
 /// which must not block.
-pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, colour: bool) {
+pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, use_colour: bool) {
     let process = brief_log::process_name();
     let filter = if process.is_some() { brief_log::filter() } else { super::log_filter::from_env("info") };
     if log::is_structured() {
@@ -59,7 +59,7 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
     let text = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
     let _ = match process {
         Some(process) => text.event_format(brief_log::BriefFormat { process }).try_init(),
-        None => text.with_ansi(colour).try_init(),
+        None => text.with_ansi(use_colour).try_init(),
     };
 }
 
@@ -89,7 +89,7 @@ where
     F: Future<Output = Result<(), Failure>>,
 {
     runtime::block_on(async {
-        let signalled = runtime::wait_for_stop_signal()?;
+        let signalled = runtime::stop_signal()?;
         let shutdown = async move {
             tokio::select! {
                 () = signalled => {}

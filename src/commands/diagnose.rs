@@ -26,10 +26,10 @@ use zeta_bft_untrusted as untrusted;
 const LOG_HINT: &str = "run journalctl as root, and use `-u k3s-agent` on a worker";
 
 /// Explains why systemd never ran k3s.
-fn failed_start_text(obstacle: &StartBlocker) -> String {
+fn failed_start_text(blocker: &StartBlocker) -> String {
     const SEE_UNIT: &str = "See `systemctl cat` and `systemctl status` for the unit.";
 
-    let command = match obstacle {
+    let command = match blocker {
         StartBlocker::Command(command) => command,
         StartBlocker::Refusal(line) => {
             return format!("k3s did not run, because systemd refuses its unit. {SEE_UNIT} Log: {line}");
@@ -126,6 +126,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 }
 
+/// Reads a k3s log from standard input, and prints what the built-in rules make of it. With `--ask`, also prints the
+/// models' opinions. With `--evidence`, only prints what they would be sent.
 fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     if args.state == Some(AssumedState::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
         return Err(
@@ -144,7 +146,7 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     } else {
         input::read_saved_log(tail.input_mut())?
     };
-    if args.ask && tail.is_empty() {
+    if args.ask && tail.has_no_log_lines() {
         return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));
     }
 
@@ -152,9 +154,9 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         RoleArg::Server => NodeRole::Server,
         RoleArg::Agent => NodeRole::Agent,
     });
-    let scene = DiagnosisScenario::infer(role, args.state, &log);
+    let scenario = DiagnosisScenario::infer(role, args.state, &log);
     if !is_k3s_log(&log) {
-        if scene.is_pure_guess() && !args.ask && !args.evidence {
+        if scenario.is_pure_guess() && !args.ask && !args.evidence {
             return Err(Failure::new("no result, because the input has no line in a k3s log format").hint(LOG_HINT));
         }
         complain!("warning: the input has no line in a k3s log format; {LOG_HINT}");
@@ -165,7 +167,7 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return print(&evidence()).map(|_| ExitCode::SUCCESS);
     }
 
-    let found = apply_rules(paths, args.local, scene, log)?;
+    let found = apply_rules(paths, args.local, scenario, log)?;
     if !args.json {
         let K3sDiagnosis { rule, action, page, cause, assumed, .. } = &found;
         let condition = if found.is_conditional { " (if the assumed state holds)" } else { "" };
@@ -181,8 +183,8 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         Err(_) => None,
     };
     if args.json {
-        let model_output =
-            answers.map(|answers| ModelOutput { same_evidence: opinion::quote_same_evidence(&answers), answers });
+        let model_output = answers
+            .map(|answers| ModelOutput { same_evidence: opinion::do_all_quote_same_evidence(&answers), answers });
         print(&(serde_json::to_string(&K3sDiagnosis { model_output, ..found })? + "\n"))?;
     } else if let Some(answers) = answers {
         print(&format!("\n{}\n", opinion::render_with_quotes(&answers).join("\n  ")))?;
@@ -194,29 +196,30 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Runs the built-in k3s rules on `log`. With `local`, also uses this node's files and its agents' record of changes.
+/// Runs the built-in k3s rules on `log`. If `is_local_log` is set, also uses this node's files and its agents' record
+/// of changes.
 fn apply_rules(
     paths: &Paths,
-    local: bool,
-    scene: DiagnosisScenario,
+    is_local_log: bool,
+    scenario: DiagnosisScenario,
     log: input::SavedLog,
 ) -> Result<K3sDiagnosis, Failure> {
-    let DiagnosisScenario { role, state, .. } = scene;
+    let DiagnosisScenario { role, state, .. } = scenario;
 
     let mut finding = diagnose(&K3sConfig::new(role), state, &log.runs);
-    if local {
+    if is_local_log {
         datastore::advise_from_local_files(&mut finding);
     }
 
-    finding.says = with_manual_path(&scene.explanation(&finding));
+    finding.says = with_manual_path(&scenario.explanation(&finding));
 
     let mut minor_lines = log.runs.iter().filter_map(|run| run.log.minor.as_ref());
-    let is_minor = minor_lines.any(|minor| classify::log_line(&finding) == Some(&minor.line));
+    let is_minor = minor_lines.any(|minor| classify::quoted_log_line(&finding) == Some(&minor.line));
     if is_minor {
         finding.says.push_str(" The only failure in the log may be unrelated.");
     }
 
-    let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
+    let line = classify::quoted_log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
     let exit = if matches!(state, AssumedState::CrashLoop | AssumedState::Failed) { log.last_exit } else { None };
     let cause = match (&line, exit) {
         (Some(line), Some(exit)) if is_minor || exit.contains("code=killed") => {
@@ -230,12 +233,12 @@ fn apply_rules(
         ),
         (None, None) => format!("{} k3s itself logs no current error.", finding.says),
     };
-    let cause = match &log.obstacle {
+    let cause = match &log.start_blocker {
         Some(obstacle) => failed_start_text(obstacle),
         None => cause,
     };
 
-    let recorded = if local {
+    let recorded_changes = if is_local_log {
         block_on(async { Ok(report::k3s_changes(paths, PATIENCE).await) })?.unwrap_or_else(|why| {
             complain!("warning: cannot tell what changed on this node: {why}");
             None
@@ -243,13 +246,13 @@ fn apply_rules(
     } else {
         None
     };
-    let logged = log.changes.map(|changes| changes.discount_unrelated_upgrades(&finding.row));
-    let cause = match recorded.or(logged) {
+    let logged_changes = log.changes.map(|changes| changes.discount_unrelated_upgrades(&finding.row));
+    let cause = match recorded_changes.or(logged_changes) {
         Some(changes) => format!("{changes} {cause}"),
         None => cause,
     };
 
-    if let Some(StartBlocker::Refusal(line)) = log.obstacle {
+    if let Some(StartBlocker::Refusal(line)) = log.start_blocker {
         return Ok(K3sDiagnosis {
             rule: classify::NO_RULE.to_owned(),
             action: RuleAction::None.as_str(),
@@ -263,13 +266,13 @@ fn apply_rules(
     }
 
     Ok(K3sDiagnosis {
-        is_conditional: scene.is_conditional(&finding),
+        is_conditional: scenario.depends_on_assumptions(&finding),
         rule: finding.row,
         action: finding.act.as_str(),
         page: finding.page,
         cause,
         line,
-        assumed: scene.describe_assumptions(),
+        assumed: scenario.describe_assumptions(),
         model_output: None,
     })
 }

@@ -24,8 +24,8 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let sections = block_on(async {
-        let (asked, problems) = query_warden(paths).await;
-        Ok(doctor::examine_with_problems(paths, &asked, &problems).await)
+        let (answers, problems) = query_warden(paths).await;
+        Ok(doctor::examine_with_problems(paths, &answers, &problems).await)
     })?;
     let report = DoctorReport::of(&sections);
     print(&if args.json { json_line(&report)? } else { format_for_terminal(&report.render(), Terminal::stdout()) })?;
@@ -74,7 +74,7 @@ mod tests {
             ["systemctl unmask a.service && systemctl start a.service", "chown -h root /opt/a/rather/long/path"]
         {
             let report = format!("         fix: {command}\n");
-            assert_eq!(format_for_terminal(&report, Terminal::plain(40)), report);
+            assert_eq!(format_for_terminal(&report, Terminal::without_colour(40)), report);
         }
     }
 }

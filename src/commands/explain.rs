@@ -9,7 +9,9 @@ mod past;
 mod question;
 mod warnings;
 
-use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect_client, json_line, plain, print, query};
+use super::ask::{
+    PATIENCE, Silence, ask_overview, block_on, inspect_client, json_line, print, query, replace_controls,
+};
 use super::history::action::load_step_names;
 use super::history::receipt_text;
 use super::names;
@@ -101,12 +103,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             Err(silence) => silence,
         };
 
+        // The warden gave no explanation, so fall back to the journal.
         let recorded = match past::read(paths, &about) {
             Ok(recorded) if !recorded.actions.is_empty() => recorded,
-            unread if is_episode && silence.is_refusal() => return Err(no_such_episode(paths, &about, unread)),
+            unread if is_episode && silence.is_refusal() => return Err(unknown_episode_failure(paths, &about, unread)),
             _ => return Err(silence.into_failure()),
         };
-        explain_recorded(paths, &about, recorded, detail, args.json)?;
+        explain_from_journal(paths, &about, recorded, detail, args.json)?;
         // The history was printed from the journal instead. That is a success if the warden answered but refused the
         // query, and a failure if the warden could not be reached.
         if silence.is_refusal() { Ok(()) } else { Err(silence.into_failure()) }
@@ -124,7 +127,7 @@ async fn ask_explanation(paths: &Paths, about: &str) -> Result<(Explanation, Nod
 }
 
 /// The failure for an episode that the warden does not know. `recorded` is the result of searching the journal for it.
-fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past::RecordedRepairs>) -> Failure {
+fn unknown_episode_failure(paths: &Paths, episode: &str, recorded: std::io::Result<past::RecordedRepairs>) -> Failure {
     let failure = match recorded {
         Ok(recorded) => {
             let gaps = if recorded.has_gaps { ", of which a part is missing" } else { "" };
@@ -157,7 +160,7 @@ async fn print_explanation(
     let response = &report.response;
     explanation.looks.clone_from(&report.samples);
     warnings.retain(|problem| {
-        let is_in_headline = response.stated.as_ref() == Some(problem);
+        let is_in_headline = response.summary_problem.as_ref() == Some(problem);
         let is_warning = problem.kind.is_node_warning()
             || matches!(problem.kind, ProblemKind::Credential | ProblemKind::CheckFails | ProblemKind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
@@ -176,8 +179,8 @@ async fn print_explanation(
     }
 
     let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.with_display_name(entry.clone())).collect();
-    let skipped = if is_past_episode { 0 } else { past::count_older(&named) };
-    past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
+    let skipped = if is_past_episode { 0 } else { past::count_entries_before_recent_repairs(&named) };
+    past::prepend_past_repairs(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
     let named = with_results(named, &results);
 
     let present = wording::summary_line(&response.summary, response.repair.clone());
@@ -188,7 +191,7 @@ async fn print_explanation(
     };
 
     let episode = if is_past_episode { about } else { &subject.episode };
-    let found = if is_past_episode { None } else { Some(response.found) };
+    let found = if is_past_episode { None } else { Some(response.assessment) };
     let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, response.span.map(|span| span.since_ms));
     let shows_ticks = subject.kind == KindName::Persona && !is_past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
@@ -203,7 +206,7 @@ async fn print_explanation(
         }
         explanation.receipts = named;
         let terminal = Terminal::stdout();
-        let head = render_head(&explanation, &report, &warnings, terminal) + &diagnoses.render(terminal);
+        let head = render_conclusion(&explanation, &report, &warnings, terminal) + &diagnoses.render(terminal);
         return print(&(head + &render_evidence(&explanation, &subject, &report, &last_ticks, detail, terminal)));
     }
 
@@ -234,7 +237,7 @@ fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure
 }
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
-fn explain_recorded(
+fn explain_from_journal(
     paths: &Paths,
     about: &str,
     recorded: past::RecordedRepairs,
@@ -244,7 +247,7 @@ fn explain_recorded(
     let actions = load_step_names(paths);
     let named: Vec<_> = recorded.actions.iter().map(|entry| actions.with_display_name(entry.clone())).collect();
     let mut explanation = Explanation::default();
-    past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);
+    past::prepend_past_repairs(&mut explanation.timeline, &named, &recorded.approvals);
 
     let named = with_results(named, &RepairResults::load(paths));
     let subject = &named[0].subject;
@@ -262,7 +265,10 @@ fn explain_recorded(
 
     explanation.receipts = named;
     let terminal = Terminal::stdout();
-    print(&(terminal.wrap_lines(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, detail, terminal)))
+    print(
+        &(terminal.wrap_lines(&(replace_controls(&explanation.summary) + "\n"))
+            + &render_past(&explanation, detail, terminal)),
+    )
 }
 
 fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Value> {
@@ -271,10 +277,11 @@ fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Va
 
 /// Marks each executed step with whether it helped.
 fn with_results(actions: Vec<HistoryEntry>, results: &RepairResults) -> Vec<HistoryEntry> {
-    let followed = SupersededSteps::from_history(actions.iter());
-    actions.into_iter().map(|entry| results.reword_outcome(entry, &followed)).collect()
+    let superseded = SupersededSteps::from_history(actions.iter());
+    actions.into_iter().map(|entry| results.reword_outcome(entry, &superseded)).collect()
 }
 
+/// One sentence on how a past episode went, from the last repair among `actions`.
 fn episode_summary(episode: &str, subject: &str, actions: &[HistoryEntry]) -> String {
     match actions.iter().rev().find_map(to_repair_entry).map(|last| (last.action, last.outcome)) {
         Some((action, Some(outcome))) => {
@@ -294,15 +301,15 @@ struct ExplanationJson<'a> {
 }
 
 /// Renders the conclusion: the summary, the labelled details below it, and the warnings.
-fn render_head(
+fn render_conclusion(
     explanation: &Explanation,
     report: &SubjectReport,
     warnings: &[SubjectWarning],
     terminal: Terminal,
 ) -> String {
-    let health = report.response.found.health;
+    let health = report.response.assessment.health;
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
-    let summary = plain(&explanation.summary).replacen(
+    let summary = replace_controls(&explanation.summary).replacen(
         &format!(": {health}"),
         &format!(": {}", terminal.paint_status_word(health)),
         1,
@@ -311,7 +318,7 @@ fn render_head(
 
     let details = report.response.lines(clock::unix_ms()).map(|(label, detail)| (label.as_str(), detail));
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
-        text += &terminal.field_line(label, &plain(&detail));
+        text += &terminal.field_line(label, &replace_controls(&detail));
     }
     text + &render_list("Warnings", warnings.iter().flat_map(SubjectWarning::lines), terminal)
 }
@@ -330,7 +337,7 @@ fn render_evidence(
     // Show only the last tick if there is a fault or a repair, which the answers of five ticks could push off the
     // screen.
     let is_uneventful = explanation.receipts.is_empty() && evidence.error_line.is_none();
-    let ticks = if is_verbose || is_uneventful { usize::MAX } else { 1 };
+    let max_ticks = if is_verbose || is_uneventful { usize::MAX } else { 1 };
 
     let mut verdicts = agents::merged_verdict_lines(subject, is_verbose);
     if is_verbose {
@@ -339,13 +346,13 @@ fn render_evidence(
         // Leave the space to the log. The summary already says that the agents agree.
         verdicts.clear();
     }
-    let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
+    let checks_title = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
 
     [
         render_list("Last lines of its log", last_log_lines(subject, report), terminal),
-        render_list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
+        render_list(last_ticks::TITLE, last_ticks.lines(max_ticks), terminal),
         render_list("Agent reports", verdicts, terminal),
-        render_list(checks, agents::merged_check_lines(&explanation.looks, is_verbose), terminal),
+        render_list(checks_title, agents::merged_check_lines(&explanation.looks, is_verbose), terminal),
         render_list("Node facts", report.node_facts.clone(), terminal),
         render_past(explanation, detail, terminal),
     ]
@@ -355,8 +362,8 @@ fn render_evidence(
 /// Returns the last lines of the subject's log, or a hint if they are missing because this user is not root.
 fn last_log_lines(subject: &SubjectView, report: &SubjectReport) -> Vec<String> {
     let lines = &report.response.evidence.last_lines;
-    let has_log =
-        report.response.found.has_exited(subject) && (subject.kind == KindName::Unit || subject.kind == KindName::K3s);
+    let has_log = report.response.assessment.has_exited(subject)
+        && (subject.kind == KindName::Unit || subject.kind == KindName::K3s);
     if has_log && lines.is_empty() && !rustix::process::geteuid().is_root() {
         return vec!["Run this command as root to see them.".to_owned()];
     }
@@ -376,12 +383,16 @@ fn render_past(explanation: &Explanation, detail: HistoryDetail, terminal: Termi
 
 /// Renders a section of indented lines. The result is empty if there are no lines.
 fn render_list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal) -> String {
-    let body = lines.into_iter().map(|line| terminal.wrap_lines(&format!("  {}\n", plain(&line))));
+    let body = lines.into_iter().map(|line| terminal.wrap_lines(&format!("  {}\n", replace_controls(&line))));
     render_section(title, body.collect(), terminal)
 }
 
 fn render_section(title: &str, body: String, terminal: Terminal) -> String {
-    if body.is_empty() { body } else { format!("\n{}\n{body}", terminal.paint(Tone::Heading, &plain(title))) }
+    if body.is_empty() {
+        body
+    } else {
+        format!("\n{}\n{body}", terminal.paint(Tone::Heading, &replace_controls(title)))
+    }
 }
 
 #[cfg(test)]
@@ -390,7 +401,7 @@ mod tests {
     use zeta_bft_net::v1::{LookView, QuorumView, TimelineEntry, VerdictView};
     use zeta_bft_status::prospect::RepairProspect;
     use zeta_bft_status::response::details::{RunDetails, SubjectDetails, TickDetails};
-    use zeta_bft_status::response::{SubjectSituation, respond};
+    use zeta_bft_status::response::{SubjectSituation, decide_response};
     use zeta_bft_status::site::LocalSetup;
 
     #[test]
@@ -436,12 +447,13 @@ mod tests {
             subject: &subject,
             prospect: &RepairProspect::default(),
             problems: &[],
-            site: &LocalSetup::default(),
+            setup: &LocalSetup::default(),
             span: None,
             page: None,
             now_ms: 0,
         };
-        let response = respond(situation, Some(&SubjectDetails { ticks: Some(ticks), ..SubjectDetails::default() }));
+        let response =
+            decide_response(situation, Some(&SubjectDetails { ticks: Some(ticks), ..SubjectDetails::default() }));
         let report = SubjectReport {
             node: "node-1".into(),
             response,
@@ -471,7 +483,7 @@ k3s checks
 Timeline
   2026-11-23T15:00:00Z  certified\u{fffd}[2J
 ";
-        let head = render_head(&explanation, &report, &[], Terminal::PIPE);
+        let head = render_conclusion(&explanation, &report, &[], Terminal::PIPE);
         let ticks = LastTicks::default();
         assert_eq!(
             head + &render_evidence(&explanation, &subject, &report, &ticks, HistoryDetail::Verbose, Terminal::PIPE),

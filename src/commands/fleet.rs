@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::types::{NodeId, PublicKey};
-use zeta_bft_fleet::admin::plan::{FleetChange, InitOptions, split_member};
+use zeta_bft_fleet::admin::plan::{FleetChange, InitOptions, split_name_and_address};
 use zeta_bft_fleet::commands::{changes, join, orders, setup, show};
 use zeta_bft_fleet::enrolment::{EnrolledNode, parse_key};
 use zeta_bft_fleet::paths::FleetPaths;
@@ -269,7 +269,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         Authorize { directory } => block_on(setup::authorize(&directory)),
         Key => setup::print_key(paths, &load_fleet_settings(paths)?),
         Enroll { node, key, server } => {
-            setup::enroll(paths, load_fleet_settings(paths).ok(), &node, EnrolledNode { key, server })
+            setup::enroll(paths, load_fleet_settings(paths).ok(), &node, EnrolledNode { key, is_server: server })
         }
         FleetCommand::Add { directory, node, server, worker: _, member: host } => {
             let group = if server { SlotGroup::Server } else { SlotGroup::Worker };
@@ -279,7 +279,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             change(directory, FleetChange::Retire { node: node.to_string() }, unlock)
         }
         FleetCommand::Replace { directory, node, with, unlock } => {
-            let (new, host) = split_member(with.as_deref().unwrap_or(node.as_str()));
+            let (new, host) = split_name_and_address(with.as_deref().unwrap_or(node.as_str()));
             change(directory, FleetChange::Replace { node: node.to_string(), new, host }, unlock)
         }
         FleetCommand::Renew { directory } => change(directory, FleetChange::Renew, false),
@@ -289,7 +289,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Reads the fleet's problems, for `status`. There are none if the node is not in a fleet or its configuration cannot
 /// be loaded.
-pub(super) async fn read_troubles(paths: &Paths) -> Result<Vec<FleetProblem>, String> {
+pub(super) async fn read_fleet_problems(paths: &Paths) -> Result<Vec<FleetProblem>, String> {
     let paths = FleetPaths(paths.clone());
     let Ok(settings) = load_fleet_settings(&paths) else { return Ok(Vec::new()) };
     trouble::read_problems(&paths, settings, PATIENCE).await
@@ -298,7 +298,7 @@ pub(super) async fn read_troubles(paths: &Paths) -> Result<Vec<FleetProblem>, St
 /// Runs the fleet daemon.
 fn serve(paths: FleetPaths, parent: Option<u32>) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    loaded::publish(&paths.0, &Daemon::Fleet);
+    loaded::publish_stamp(&paths.0, &Daemon::Fleet);
     let settings = zeta_bft_config::load(&paths.0).map_err(config_failure)?;
     let Some(fleet) = settings.fleet.clone() else {
         tracing::info!("the configuration has no [fleet]; exiting");

@@ -1,6 +1,6 @@
 //! The layout of `--help`: commands grouped by task, and examples.
 
-use super::terminal::{Terminal, indent_of};
+use super::terminal::{Terminal, indent_width};
 use clap::Command;
 use clap::builder::Styles;
 use std::fmt::Write as _;
@@ -104,6 +104,7 @@ pub(super) fn with_layout(mut cli: Command) -> Command {
     with_examples(cli.help_template(template), "")
 }
 
+/// The list of visible commands for `--help`, under the titles of their [`GROUPS`], each with its description.
 fn command_list(cli: &Command) -> String {
     let styles = Styles::default();
     let header = styles.get_header();
@@ -128,6 +129,7 @@ fn command_list(cli: &Command) -> String {
     text
 }
 
+/// Appends the [`EXAMPLES`] for the command `name`, if it has any, to its help.
 fn with_examples(command: Command, name: &str) -> Command {
     let Some((_, examples)) = EXAMPLES.iter().find(|(owner, _)| *owner == name) else { return command };
     let header = *Styles::default().get_header();
@@ -144,9 +146,9 @@ pub(super) fn print(outcome: &clap::Error) -> ExitCode {
     let text = terminal.wrap_lines_with(&text, |line| {
         // Indent the wrapped lines of a description to the column at which that description starts.
         let line = console::strip_ansi_codes(line);
-        let start = indent_of(&line);
+        let start = indent_width(&line);
         match line[start..].find("  ") {
-            Some(gap) => start + gap + indent_of(&line[start + gap..]),
+            Some(gap) => start + gap + indent_width(&line[start + gap..]),
             None => start,
         }
     });

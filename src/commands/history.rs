@@ -9,7 +9,7 @@ pub(super) mod trail;
 pub use crate::compat::cli::receipt_line; // released path
 
 use super::ask::{
-    Silence, ask_history, ask_overview, block_on, json_line, plain, print, print_to_reader, read_all, say,
+    Silence, ask_history, ask_overview, block_on, json_line, print, print_if_open, read_all, replace_controls, say,
 };
 use super::names::{self, NameResolver};
 use super::terminal::Terminal;
@@ -29,7 +29,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::results::{RepairResults, SupersededSteps};
-use zeta_bft_status::runbooks::record::{JsonHistoryEntry, LineParts, RunbookRecord, is_checkpoint};
+use zeta_bft_status::runbooks::record::{HistoryLineParts, JsonHistoryEntry, RunbookRecord, is_checkpoint};
 
 /// The indent of an entry's continuation lines on a terminal.
 const CONTINUATION_INDENT: usize = 4;
@@ -70,18 +70,18 @@ impl Args {
         self.subject.as_deref().or(self.name.as_deref())
     }
 
-    fn is_too_old(&self, at: &str) -> bool {
+    fn is_before_since(&self, at: &str) -> bool {
         let Some(since) = self.since else { return false };
         at.parse::<Timestamp>().is_ok_and(|at| at < since)
     }
 
     /// Whether an entry passes `--subject` and `--since`. An entry without a subject matches every subject.
-    fn selects(&self, subject: Option<&str>, at: &str) -> bool {
+    fn passes_filters(&self, subject: Option<&str>, at: &str) -> bool {
         let is_wanted_subject = match (self.subject(), subject) {
             (Some(wanted), Some(subject)) => wanted == subject,
             _ => true,
         };
-        is_wanted_subject && !self.is_too_old(at)
+        is_wanted_subject && !self.is_before_since(at)
     }
 }
 
@@ -99,22 +99,22 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
 
     let journal = paths.journal();
     match HistoryReader::open(&journal) {
-        Ok(trail) => {
+        Ok(reader) => {
             if !args.offline {
                 // Have the warden check the name. A misspelt subject would otherwise just show an empty history.
-                block_on(async { ask_warden(paths, &args).await.map(drop) })?;
+                block_on(async { ask_warden_for_history(paths, &args).await.map(drop) })?;
             }
             // Text output reads the journal twice, because only later entries show whether a step helped, and
             // where a series of retries ends.
             let first_pass = match HistoryReader::open(&journal) {
-                Ok(trail) if !args.json => Some(trail),
+                Ok(reader) if !args.json => Some(reader),
                 _ => None,
             };
             let actions = first_pass.into_iter().flatten().filter_map(|event| match event {
                 HistoryEvent::Action(entry) => Some(entry),
                 _ => None,
             });
-            print_events(&args, trail, &Hindsight::from_entries(&args, actions), paths)
+            print_events(&args, reader, &Hindsight::from_entries(&args, actions), paths)
         }
         Err(error) => {
             let problem = format!("cannot read {}: {error}", journal.display());
@@ -135,6 +135,7 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
     }
 }
 
+/// Resolves the subject's name as it was typed. With `offline`, also accepts a subject that is no longer configured.
 fn resolve_subject(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure> {
     if !offline {
         return names::resolve_subject(paths, typed, 3).map_err(|failure| {
@@ -144,8 +145,8 @@ fn resolve_subject(paths: &Paths, typed: &str, offline: bool) -> Result<String, 
 
     // If the journal has repairs under exactly this name, use it as typed. Otherwise a removed subject's name could be
     // taken for the unit name of a current subject, and its history could not be shown.
-    let has_repairs = |mut trail: HistoryReader| {
-        trail.any(|event| matches!(event, HistoryEvent::Action(entry) if entry.subject == typed))
+    let has_repairs = |mut reader: HistoryReader| {
+        reader.any(|event| matches!(event, HistoryEvent::Action(entry) if entry.subject == typed))
     };
     let names = NameResolver::for_subjects(zeta_bft_config::load(paths).ok().as_ref());
     if names.contains(typed) || HistoryReader::open(&paths.journal()).is_ok_and(has_repairs) {
@@ -161,7 +162,7 @@ fn resolve_subject(paths: &Paths, typed: &str, offline: bool) -> Result<String, 
     Ok(name)
 }
 
-async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {
+async fn ask_warden_for_history(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {
     ask_history(paths, args.subject()).await.map_err(|error| {
         let hint = if error.is_refusal() {
             "for a subject that is no longer configured, add --offline"
@@ -174,7 +175,7 @@ async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry
 
 /// Fetches the recent actions (a few hundred) that the warden keeps in memory.
 async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<HistoryEntry>, Failure> {
-    read_all(ask_warden(paths, args).await?).await.map_err(Silence::into_failure)
+    read_all(ask_warden_for_history(paths, args).await?).await.map_err(Silence::into_failure)
 }
 
 /// Asks the warden which steps are running, and whether the latest ones helped.
@@ -189,20 +190,21 @@ fn ask_for_results(paths: &Paths, args: &Args) -> Result<NodeOverview, Failure> 
 /// The facts about an entry that only later entries show: whether its step helped, and whether it is part of a series
 /// of retries.
 struct Hindsight {
-    followed: SupersededSteps,
+    superseded_steps: SupersededSteps,
     retries: RetrySeries,
 }
 
 impl Hindsight {
+    /// Reads all `entries` to find the steps that a later one followed, and the series of retries that `args` selects.
     fn from_entries<E: Borrow<HistoryEntry>>(args: &Args, entries: impl Iterator<Item = E>) -> Self {
         let mut retries = RetrySeries::default();
         let entries = entries.inspect(|entry| {
             let entry: &HistoryEntry = entry.borrow();
-            if args.selects(Some(&entry.subject), &entry.at) {
+            if args.passes_filters(Some(&entry.subject), &entry.at) {
                 retries.add(entry);
             }
         });
-        Self { followed: SupersededSteps::from_history(entries), retries }
+        Self { superseded_steps: SupersededSteps::from_history(entries), retries }
     }
 }
 
@@ -223,27 +225,33 @@ fn print_events(
     for event in events {
         let line = match event {
             HistoryEvent::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
-            HistoryEvent::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
+            HistoryEvent::Action(entry) if args.passes_filters(Some(&entry.subject), &entry.at) => {
                 if args.json {
                     json_line(&JsonHistoryEntry::new(&entry))?
                 } else {
                     let folded = match hindsight.retries.folding(&entry) {
                         Folding::Shown => String::new(),
                         Folding::Folded => continue,
-                        Folding::After(count) => terminal.wrap_lines(&retries::folded_line(&entry.subject, count)),
+                        Folding::EndsFoldedSeries(count) => {
+                            terminal.wrap_lines(&retries::folded_line(&entry.subject, count))
+                        }
                     };
                     folded
                         + &receipt_text(
-                            &results.reword_outcome(actions.with_display_name(entry), &hindsight.followed),
+                            &results.reword_outcome(actions.with_display_name(entry), &hindsight.superseded_steps),
                             terminal,
                             "",
                         )
                 }
             }
-            HistoryEvent::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
-                if args.json { json_line(&entry)? } else { terminal.wrap(&entry.to_line(), CONTINUATION_INDENT) + "\n" }
+            HistoryEvent::Order(entry) if args.operator && args.passes_filters(entry.subject.as_deref(), &entry.at) => {
+                if args.json {
+                    json_line(&entry)?
+                } else {
+                    terminal.wrap(&entry.to_line(), CONTINUATION_INDENT) + "\n"
+                }
             }
-            HistoryEvent::Action(entry) if args.is_too_old(&entry.at) => {
+            HistoryEvent::Action(entry) if args.is_before_since(&entry.at) => {
                 // This entry is older than `--since`. Records missing before it are outside the requested period
                 // too, so do not warn about them.
                 gaps.retain(|(_, last)| *last > entry.seq);
@@ -266,7 +274,7 @@ fn print_events(
         };
 
         printed = true;
-        if !print_to_reader(&line)? {
+        if !print_if_open(&line)? {
             break;
         }
     }
@@ -276,7 +284,7 @@ fn print_events(
         let class = subject.fault_class.as_deref().unwrap_or("a fault");
         let line = format!("{step} of {} after {class}: still running (episode {})", subject.name, subject.episode);
         printed = true;
-        print_to_reader(&(plain(&line) + "\n"))?;
+        print_if_open(&(replace_controls(&line) + "\n"))?;
     }
 
     if !printed && !args.json {
@@ -289,9 +297,13 @@ fn print_events(
 }
 
 fn warn(text: &str) {
-    say(std::io::stderr(), format_args!("{}", Terminal::stderr().wrap_lines(&format!("warning: {}", plain(text)))));
+    say(
+        std::io::stderr(),
+        format_args!("{}", Terminal::stderr().wrap_lines(&format!("warning: {}", replace_controls(text)))),
+    );
 }
 
+/// Parses `--since`: an RFC 3339 time, a date (its midnight in UTC), or an age that is counted back from `now_ms`.
 fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time);
@@ -336,23 +348,25 @@ pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
     coloured_line(entry, Terminal::PIPE)
 }
 
+/// Formats a repair as one line, after its sequence number and time. On a terminal, its outcome is coloured.
 fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
     let line = match RunbookRecord::from_history_entry(entry) {
         Some(record) => record.line_parts(),
         None => step_line_parts(entry),
     };
-    let before = plain(&format!("{}  {}  {}", entry.seq, entry.at, line.before));
-    format!("{before}{}{}", terminal.paint_status_word(&plain(&line.outcome)), plain(&line.after))
+    let before = replace_controls(&format!("{}  {}  {}", entry.seq, entry.at, line.before));
+    format!("{before}{}{}", terminal.paint_status_word(&replace_controls(&line.outcome)), replace_controls(&line.after))
 }
 
-fn step_line_parts(entry: &HistoryEntry) -> LineParts {
+/// The line about a ladder step, split around its outcome so that the outcome can be coloured.
+fn step_line_parts(entry: &HistoryEntry) -> HistoryLineParts {
     let outcome = entry.outcome.as_deref().unwrap_or("in progress");
     let votes = if entry.voters.is_empty() { String::new() } else { format!(", votes of {}", entry.voters.join(", ")) };
     let detail = detail_text(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
     let HistoryEntry { action, subject, fault_class, episode, rung, .. } = entry;
     let step = rung.saturating_add(1);
-    LineParts {
+    HistoryLineParts {
         before: format!("{action} of {subject} after {fault_class}: "),
         outcome: outcome.to_owned(),
         after: format!(" (episode {episode}, step {step}{votes}){detail}"),
@@ -364,8 +378,12 @@ pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &st
     let line = coloured_line(entry, terminal);
     let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUATION_INDENT) + "\n";
     for detail in RunbookRecord::from_history_entry(entry).iter().flat_map(RunbookRecord::detail_lines) {
-        text +=
-            &terminal.wrap_lines(&format!("{indent}{:width$}{}\n", "", plain(&detail), width = CONTINUATION_INDENT));
+        text += &terminal.wrap_lines(&format!(
+            "{indent}{:width$}{}\n",
+            "",
+            replace_controls(&detail),
+            width = CONTINUATION_INDENT
+        ));
     }
     text
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft hold`
 
-use super::ask::{Target, ask_view, block_on, operator_client, plain, send_order};
+use super::ask::{Target, ask_view, block_on, operator_client, replace_controls, send_order_and_print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,16 +40,20 @@ impl HoldTime {
         Ok(Self { length: duration::parse(text)?, in_minutes: duration::with_minutes_for_months(text) })
     }
 
-    /// Warns if the time was given in months. The hint first names `release`, the command that ends the hold, because a
-    /// new hold never shortens an earlier one.
-    pub(super) fn warn_of_months(&self, release: &str) {
+    /// Warns if the time was given in months. The hint first names the command that ends the hold, because a new hold
+    /// never shortens an earlier one.
+    pub(super) fn warn_of_months(&self, release_command: &str) {
         if let Some(minutes) = &self.in_minutes {
             complain!("warning: `M` means months, so --for is {} days", self.length.as_secs() / 86_400);
-            complain!("hint: for minutes, run `{release}`, then hold again with `--for {}`", minutes.replace(' ', ""));
+            complain!(
+                "hint: for minutes, run `{release_command}`, then hold again with `--for {}`",
+                minutes.replace(' ', "")
+            );
         }
     }
 }
 
+/// Places the hold and says when it ends. For a persona at a guard post, also waits until its running tick has stopped.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let length = args.duration.as_ref().map(|time| time.length);
     // Round up, so that a hold is never shorter than requested.
@@ -62,10 +66,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let release = format!("zeta-bft release {}", subject.as_deref().unwrap_or("--all"));
     let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason };
     let ticks = plan.as_ref().and_then(|plan| HeldTicks::for_subject(plan, request.subject.as_deref()));
-    let code = match hold::persona_without_member(plan.as_ref(), request.subject.as_deref()) {
+    let code = match hold::persona_without_wrapper(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::hold_persona(paths, persona, for_seconds, &request.reason)?,
         None => {
-            let code = send_order(paths, async |channel| operator_client(channel).hold(request).await)?;
+            let code = send_order_and_print(paths, async |channel| operator_client(channel).hold(request).await)?;
             print_hold_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.notice_text());
@@ -85,7 +89,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Prints when the hold ends. It asks the warden, because an earlier, longer hold may have stayed in place of the new
 /// one.
-fn print_hold_end(paths: &Paths, subject: Option<&str>, release: &str) {
+fn print_hold_end(paths: &Paths, subject: Option<&str>, release_command: &str) {
     let Ok(Some(view)) = block_on(async { Ok(ask_view(paths).await.ok()) }) else { return };
     let mut holds = view.holds.into_iter();
     let Some(hold) =
@@ -95,7 +99,7 @@ fn print_hold_end(paths: &Paths, subject: Option<&str>, release: &str) {
     };
 
     match hold.until {
-        Some(until) => say!("The hold ends at {}.", plain(&until)),
-        None => say!("The hold lasts until you run `{release}`."),
+        Some(until) => say!("The hold ends at {}.", replace_controls(&until)),
+        None => say!("The hold lasts until you run `{release_command}`."),
     }
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft init`: creates this node's configuration, keys and roster, then starts the committee.
 
-use super::ask::{ask_overview, block_on, plain};
+use super::ask::{ask_overview, block_on, replace_controls};
 use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::outside::{self, PolkitRuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
@@ -50,6 +50,7 @@ pub struct Args {
     refresh: bool,
 }
 
+/// Creates the node's configuration, keys and roster, sets up and starts its units, and prints the next steps.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     // Every daemon's user must be able to read the configuration and the roster, whatever the shell's umask.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
@@ -70,11 +71,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if has_names && paths.node_toml().exists() && !setup::is_initialised(paths) {
         let written = config::load(paths).map_err(super::config_failure)?;
         let file = paths.node_toml().display().to_string();
-        for (what, asked, written, wanted) in [
+        for (what, was_given, written, wanted) in [
             ("node", args.node.is_some(), written.node.as_str(), node.as_str()),
             ("cluster", args.cluster.is_some(), written.cluster.as_str(), cluster.as_str()),
         ] {
-            if asked && written != wanted {
+            if was_given && written != wanted {
                 return Err(Failure::new(format!("{file} already sets {what} to `{written}`, not `{wanted}`"))
                     .hint(format!("change `{what}` in {file}, or omit `--{what}`")));
             }
@@ -112,7 +113,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if let Some(dir) = paths.dir() {
         program += &format!(" --dir {}", dir.display());
     } else {
-        code = update_system(&created.settings, args.no_start, false);
+        let retire_removed = false;
+        code = update_system(&created.settings, args.no_start, retire_removed);
         if !args.no_start {
             await_start(paths)?;
             if let Some(url) = config::status_page::url(&created.settings) {
@@ -132,24 +134,24 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if paths.ca_key().exists() {
         say!("  move {} off this node too: this key signs the TLS certificates", paths.ca_key().display());
     }
-    if !platform().is_nixos() {
+    if !current_platform().is_nixos() {
         say!("  review {}; after editing it, run `{program} apply`", paths.node_toml().display());
     }
     if created.settings.page.destinations().is_empty() {
         say!(
             "  pages are only logged. To receive them, {} (see {}), and run `{program} test-page`",
-            platform().add_table_advice("page", paths.node_toml()),
+            current_platform().add_table_advice("page", paths.node_toml()),
             manual::page_path("paging.md")
         );
     }
     match created.settings.policy.mode {
         Mode::Observe => say!(
             "  mode is observe, so nothing is repaired yet. When `{program} history` shows the repairs that you expect, {}",
-            platform().set_mode_advice(&program, "act")
+            current_platform().set_mode_advice(&program, "act")
         ),
         Mode::Act => say!(
             "  mode is act, so faults are repaired. To only record them, {}",
-            platform().set_mode_advice(&program, "observe")
+            current_platform().set_mode_advice(&program, "observe")
         ),
     }
     if let Some(hint) = zeta_bft_setup::guard::unguarded_k3s_hint(&created.settings) {
@@ -162,11 +164,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(if certified.is_ok() { code } else { ExitCode::FAILURE })
 }
 
+/// Fails unless `--no-personas` can be used: only in the first `init` of a node with systemd, and not on NixOS.
 fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
     if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("--no-personas needs systemd; `up` starts every persona").code(2));
     }
-    if platform().is_nixos() {
+    if current_platform().is_nixos() {
         return Err(Failure::new("NixOS manages this node's units").hint("set zeta.bft.personas.NAME.stopped = true"));
     }
     if setup::is_initialised(paths) {
@@ -206,7 +209,7 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
                 overview.problems.iter().any(|p| p.kind == ProblemKind::Starting && p.severity > Severity::Notice);
             if !is_starting || clock::is_past(deadline) {
                 let more = if overview.problems.is_empty() { "" } else { "; see `zeta-bft status`" };
-                say!("\n{}: {}{more}", plain(overview.status_text()), overview.totals_text());
+                say!("\n{}: {}{more}", replace_controls(overview.status_text()), overview.totals_text());
                 break;
             }
             tokio::time::sleep(START_POLL).await;
@@ -222,18 +225,20 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
         return Err(Failure::new(message).hint("use `--refresh` without `--dir`"));
     }
     let settings = config::load(paths).map_err(super::config_failure)?;
-    if platform().is_nixos() {
+    if current_platform().is_nixos() {
         say!(
             "nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}",
-            platform().apply_advice()
+            current_platform().apply_config_advice()
         );
         return Ok(ExitCode::SUCCESS);
     }
 
-    let fits =
+    let roster_check =
         roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_matches_settings(&roster, &settings));
-    fits.map_err(super::config_failure)?;
-    let code = update_system(&settings, no_start, true);
+    roster_check.map_err(super::config_failure)?;
+
+    let retire_removed = true;
+    let code = update_system(&settings, no_start, retire_removed);
     say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");
     if let Some(hint) = zeta_bft_setup::guard::unguarded_k3s_hint(&settings) {
         say!("  {hint}");
@@ -241,9 +246,9 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `retire`, also
-/// stops the units of removed personas. A failed step is reported and the others still run.
-fn update_system(settings: &Settings, no_start: bool, retire: bool) -> ExitCode {
+/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `retire_removed`,
+/// also stops the units of removed personas. A failed step is reported and the others still run.
+fn update_system(settings: &Settings, no_start: bool, retire_removed: bool) -> ExitCode {
     let mut failed = false;
     match outside::write_polkit_rule(Path::new(outside::POLKIT_RULES)) {
         Ok(PolkitRuleFile::Written(path)) => say!("wrote {}", path.display()),
@@ -269,19 +274,19 @@ fn update_system(settings: &Settings, no_start: bool, retire: bool) -> ExitCode 
 
     if no_start {
         say!("no units were enabled or started (--no-start)");
-    } else if platform().is_nixos() {
+    } else if current_platform().is_nixos() {
         say!("NixOS enables the units. To start them, run `systemctl restart zeta-bft.target`");
-    } else if !systemctl::is_booted() {
+    } else if !systemctl::is_systemd_running() {
         say!("systemd is not running, so no units were enabled or started");
-    } else if let Err(failure) = activate_units(settings, retire) {
+    } else if let Err(failure) = activate_units(settings, retire_removed) {
         failed = true;
         complain!("{failure}");
     }
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Enables and starts new units. With `retire`, also stops those of removed personas.
-fn activate_units(settings: &Settings, retire: bool) -> Result<(), Failure> {
+/// Enables and starts new units. With `retire_removed`, also stops those of removed personas.
+fn activate_units(settings: &Settings, retire_removed: bool) -> Result<(), Failure> {
     let paths = &settings.paths;
     let policy = &settings.policy;
     let links = outside::enabled_units();
@@ -298,12 +303,12 @@ fn activate_units(settings: &Settings, retire: bool) -> Result<(), Failure> {
         complain!("error: unit {unit} does not exist. Install it, then run `zeta-bft init --refresh`");
     }
 
-    let retired = !retire || run_systemctl(&["disable", "--now"], &plan.retire);
+    let retired = !retire_removed || run_systemctl(&["disable", "--now"], &plan.retire);
     let enabled = run_systemctl(&["enable"], &plan.enable);
     if enabled {
-        plan.known.extend(plan.enable);
+        plan.known_units.extend(plan.enable);
     }
-    activation::save_known_units(paths, &plan.known).map_err(unusable)?;
+    activation::save_known_units(paths, &plan.known_units).map_err(unusable)?;
     let started = run_systemctl(&["start"], &plan.start);
 
     if retired && enabled && started && plan.missing.is_empty() {
@@ -331,15 +336,15 @@ fn with_hint(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
         SetupError::Finished { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => &format!(
             "check it with `zeta-bft check-config`; after changing {}, {}",
-            platform().configuration_name(),
-            platform().apply_advice()
+            current_platform().configuration_name(),
+            current_platform().apply_config_advice()
         ),
         SetupError::Finished { .. } => "check it with `zeta-bft check-config`",
         SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to start over",
         SetupError::DamagedJournal { .. } => {
             "restore the journal and the roster, or move the journal away to start over"
         }
-        SetupError::NoUser { .. } => &platform().create_users_advice(),
+        SetupError::NoUser { .. } => &current_platform().create_users_advice(),
         SetupError::Io { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => {
             "run it as root, or with `--dir DIR`"
         }

@@ -20,6 +20,7 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
+/// Runs the command, and exits as it did. If the parent exits first, kills the command and its descendants.
 pub fn run(args: &Args) -> Result<ExitCode, Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
         return Err(Failure::new("the command is empty"));

@@ -66,16 +66,18 @@ fn with_current_paths(filter: &str) -> String {
 
 /// For each directive in `filter` that matches a former path in [`MOVED`], prepends one for the current path.
 fn follow_moves(filter: &str) -> String {
-    let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft"));
-    let mut own: Vec<_> = own.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
+    // Split each directive about zeta-bft into its target, without the prefix, and the rest, such as `=debug`.
+    let unprefixed = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft"));
+    let mut targets: Vec<_> =
+        unprefixed.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
     // A filter on plain `zeta_bft` already matches every crate.
-    own.retain(|(target, _)| target.len() > 1);
+    targets.retain(|(target, _)| target.len() > 1);
     // Several old module paths can map to the same current module, and then the last directive wins. Sort by length, so
     // that the most specific directive comes last.
-    own.sort_by_key(|(target, _)| target.len());
+    targets.sort_by_key(|(target, _)| target.len());
 
     let mut directives = Vec::new();
-    for (target, level) in own {
+    for (target, level) in targets {
         for (present, released) in MOVED.iter().flat_map(|(present, all)| all.iter().map(move |one| (present, one))) {
             // Log targets match by prefix, so `target` may name the old module `released`, one of its children or one
             // of its parents. A parent needs a new directive only if the module has moved out of it.

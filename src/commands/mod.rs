@@ -58,7 +58,7 @@ use error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_cli::terminal;
-use zeta_bft_host::paths::{Paths, with_fallback};
+use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_host::{log, service_manager};
 
 /// Watches this node's AI personas, k3s and other services, and repairs them when a quorum of vendors agrees on a fault.
@@ -204,7 +204,7 @@ impl Cli {
             zeta_bft_settings::platform::select_standalone();
         }
 
-        let paths = if self.command.needs_valid_files() { paths } else { with_fallback(paths) };
+        let paths = if self.command.needs_valid_files() { paths } else { with_config_fallback(paths) };
         match self.command {
             Command::Agent(args) => daemon::patiently(agent::run(&paths, args)),
             Command::Warden(args) => daemon::patiently(warden::run(&paths, args)),

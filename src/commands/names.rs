@@ -3,7 +3,7 @@
 //! An exact name always wins. Any other spelling must match exactly one name. A likely typo is suggested, never
 //! accepted.
 
-use super::ask::{ask_view, block_on, plain};
+use super::ask::{ask_view, block_on, replace_controls};
 use super::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_config::{self as config, Settings};
@@ -93,19 +93,19 @@ impl NameResolver {
         self
     }
 
-    /// Resolves `typed` to its configured name. If that fails, the exit code is `code`, or [`BAD_USAGE`] if `typed` is
-    /// not a valid name.
-    pub(super) fn resolve(&self, typed: &str, code: u8) -> Result<String, Failure> {
-        let code = if SubjectName::new(typed).is_ok() { code } else { BAD_USAGE };
+    /// Resolves `typed` to its configured name. If that fails, the exit code is `failure_code`, or [`BAD_USAGE`] if
+    /// `typed` is not a valid name.
+    pub(super) fn resolve(&self, typed: &str, failure_code: u8) -> Result<String, Failure> {
+        let code = if SubjectName::new(typed).is_ok() { failure_code } else { BAD_USAGE };
         self.find(typed).map_err(|failure| failure.code(code))
     }
 
     /// Like [`Self::resolve`], but returns an unknown name unchanged if it is well-formed.
-    pub(super) fn resolve_or_keep(&self, typed: &str, code: u8) -> Result<String, Failure> {
+    pub(super) fn resolve_or_keep(&self, typed: &str, failure_code: u8) -> Result<String, Failure> {
         if self.matching_names(typed).is_empty() && SubjectName::new(typed).is_ok() {
             return Ok(typed.to_owned());
         }
-        self.resolve(typed, code)
+        self.resolve(typed, failure_code)
     }
 
     /// The names that the user may mean by `typed`: it is one of their accepted spellings, ignoring case.
@@ -122,7 +122,7 @@ impl NameResolver {
         }
 
         let kind = self.kind;
-        let shown = plain(&typed.chars().take(100).collect::<String>());
+        let shown = replace_controls(&typed.chars().take(100).collect::<String>());
         match &self.matching_names(typed)[..] {
             [name] => Ok((*name).to_owned()),
             [] if self.spellings.is_empty() => {
@@ -130,15 +130,17 @@ impl NameResolver {
                     .hint("use the exact name, such as `otto`, or run `zeta-bft check-config`"))
             }
             [] => {
-                let known = plain(&self.spellings.keys().map(String::as_str).collect::<Vec<_>>().join(", "));
+                let known = replace_controls(&self.spellings.keys().map(String::as_str).collect::<Vec<_>>().join(", "));
                 let failure = Failure::new(format!("unknown {kind} `{shown}`; known {kind}s: {known}"));
                 Err(match self.suggestion(&typed.to_ascii_lowercase()) {
-                    Some(name) => failure.hint(format!("did you mean `{}`?", plain(name))),
+                    Some(name) => failure.hint(format!("did you mean `{}`?", replace_controls(name))),
                     None => failure,
                 })
             }
-            names => Err(Failure::new(format!("`{shown}` is ambiguous: it fits {}", plain(&names.join(" and "))))
-                .hint(format!("use the exact name of the {kind}"))),
+            names => {
+                Err(Failure::new(format!("`{shown}` is ambiguous: it fits {}", replace_controls(&names.join(" and "))))
+                    .hint(format!("use the exact name of the {kind}")))
+            }
         }
     }
 
@@ -156,13 +158,13 @@ impl NameResolver {
     }
 
     /// Resolves a name that the user typed. Also accepts names that only the running warden knows, because it may still
-    /// use an older configuration. The callback `running` extracts those names from the warden's status.
+    /// use an older configuration. The callback `names_in_view` extracts those names from the warden's status.
     fn resolve_with_warden(
         mut self,
         paths: &Paths,
         typed: &str,
-        code: u8,
-        running: fn(&QuorumView) -> Vec<&String>,
+        failure_code: u8,
+        names_in_view: fn(&QuorumView) -> Vec<&String>,
     ) -> Result<String, Failure> {
         if self.contains(typed) {
             return Ok(typed.to_owned());
@@ -171,11 +173,11 @@ impl NameResolver {
         let view = block_on(async { Ok(ask_view(paths).await.ok()) })?;
         // If the warden does not answer, accept an unknown name unchanged. The command itself will report the
         // unreachable warden.
-        let Some(view) = view else { return self.resolve_or_keep(typed, code) };
-        for name in running(&view) {
+        let Some(view) = view else { return self.resolve_or_keep(typed, failure_code) };
+        for name in names_in_view(&view) {
             self.add(name, None);
         }
-        self.resolve(typed, code)
+        self.resolve(typed, failure_code)
     }
 }
 
@@ -183,10 +185,15 @@ fn subject_names(view: &QuorumView) -> Vec<&String> {
     view.subjects.iter().map(|subject| &subject.name).collect()
 }
 
-/// Resolves the name that the user typed to a subject of this node. An unknown name fails with exit code `code`. This
-/// blocks, so do not call it inside a tokio runtime.
-pub(super) fn resolve_subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
-    NameResolver::for_subjects(config::load(paths).ok().as_ref()).resolve_with_warden(paths, typed, code, subject_names)
+/// Resolves the name that the user typed to a subject of this node. An unknown name fails with exit code
+/// `failure_code`. This blocks, so do not call it inside a tokio runtime.
+pub(super) fn resolve_subject(paths: &Paths, typed: &str, failure_code: u8) -> Result<String, Failure> {
+    NameResolver::for_subjects(config::load(paths).ok().as_ref()).resolve_with_warden(
+        paths,
+        typed,
+        failure_code,
+        subject_names,
+    )
 }
 
 /// Resolves the argument of `hold` or `release`: a subject, a removed subject that is still on hold, or a persona

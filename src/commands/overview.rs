@@ -12,7 +12,7 @@ use zeta_bft_status::overview::NodeOverview;
 
 /// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
 /// marks the result as unverified, and returns that agent too.
-pub(super) async fn ask_this_node(
+pub(super) async fn ask_warden_or_local_agent(
     paths: &Paths,
     request: &QuorumRequest,
 ) -> Result<(NodeOverview, Option<KeyHolder>), Failure> {
@@ -22,7 +22,7 @@ pub(super) async fn ask_this_node(
         Err(silence) => silence,
     };
 
-    let mut silent = Vec::new();
+    let mut silent_agent_notes = Vec::new();
     for persona in local_agents(paths) {
         let agent = KeyHolder::Agent(persona.clone());
         match ask_quorum(&paths.agent_socket(&persona), request.clone()).await {
@@ -30,10 +30,10 @@ pub(super) async fn ask_this_node(
                 let mut overview = unverified_overview(&agent, view);
                 let notes = &mut overview.view.notes;
                 notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
-                notes.extend(silent);
+                notes.extend(silent_agent_notes);
                 return Ok((overview, Some(agent)));
             }
-            Err(why) => silent.push(format!("{agent} does not answer either: {why}")),
+            Err(why) => silent_agent_notes.push(format!("{agent} does not answer either: {why}")),
         }
     }
     Err(silence.into_failure())

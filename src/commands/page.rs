@@ -16,7 +16,7 @@ use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_report::page as page_text;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The instance of the page unit that `zeta-bft-warden-check.timer` starts.
 const WARDEN_INSTANCE: &str = "warden";
@@ -41,6 +41,8 @@ fn parse_page_number(text: &str) -> Result<String, String> {
     }
 }
 
+/// Delivers one queued page, and leaves the reason for a failure where the warden reads it. The instance `warden`
+/// checks the warden instead.
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if args.number == WARDEN_INSTANCE {
         return warden::run(paths);
@@ -60,11 +62,12 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             // Save the failure for the warden to read. If saving fails, the warden refers the operator to this unit's
             // log.
             let _ = write_failure(paths, &args.number, &failure.to_line());
-            Err(Failure::new(failure.why))
+            Err(Failure::new(failure.reason))
         }
     }
 }
 
+/// Delivers each notice of the page, even after one has failed. The error joins all failures.
 async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), DeliveryError> {
     // Do not report the parser's error: it could quote a line with a secret URL.
     let loaded = zeta_bft_config::load(paths);
@@ -75,7 +78,7 @@ async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), DeliveryError> {
         failures.extend(deliver(&settings, notice).await.err());
     }
 
-    let join = |all: DeliveryError, next: DeliveryError| format!("{}; {}", all.why, next.why).into();
+    let join = |all: DeliveryError, next: DeliveryError| format!("{}; {}", all.reason, next.reason).into();
     match failures.into_iter().reduce(join) {
         Some(failure) => Err(failure),
         None => Ok(()),
@@ -91,7 +94,7 @@ fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<V
     if settings.destinations().is_empty() && settings.heartbeat_interval.is_none() {
         return Err(format!(
             "no page destination is configured; add {}",
-            platform().setting_name("a [page] table to node.toml", "page")
+            current_platform().setting_name("a [page] table to node.toml", "page")
         ));
     }
 
@@ -121,7 +124,7 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), DeliveryErro
     }
 
     if notice.destination == Destination::Heartbeat {
-        return send_text(node, &notice).await;
+        return send_notice(node, &notice).await;
     }
 
     notice.diagnosis = notice.diagnosis.as_deref().map(page_text::mask_joined_fields);
@@ -130,16 +133,17 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), DeliveryErro
         None if notice.is_bare_update() => page_text::headline(&notice).as_str().into(),
         None => page_text::complete_page(&node.paths, &notice, super::ask::PATIENCE).await,
     };
-    send_text(node, &notice.with_final_text(node.node.as_str(), text)).await
+    send_notice(node, &notice.with_final_text(node.node.as_str(), text)).await
 }
 
+/// Collects the daily digest, shortens it to what the notice's destination accepts, and sends it.
 async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), DeliveryError> {
     let digest = DailyDigest::collect(node, notice.started_ms, super::ask::PATIENCE).await;
     let text = digest.render(|text| send::digest_fits(notice.destination, text));
-    send_text(node, &Notice { text, ..notice }).await
+    send_notice(node, &Notice { text, ..notice }).await
 }
 
-async fn send_text(node: &Settings, notice: &Notice) -> Result<(), DeliveryError> {
+async fn send_notice(node: &Settings, notice: &Notice) -> Result<(), DeliveryError> {
     let origin = send::PageOrigin { cluster: node.cluster.as_str(), node: node.node.as_str() };
     send::deliver(&node.paths, &node.page, origin, notice).await
 }

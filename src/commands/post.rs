@@ -10,7 +10,7 @@ use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_host::paths::{Paths, ServiceManager};
-use zeta_bft_posts::daemon::{self as post, PostConfig};
+use zeta_bft_posts::daemon::{self as post, GuardPostConfig};
 
 /// Run one guard post. `zeta-guard-post-N.service` and `zeta-bft up` start this command.
 #[derive(Debug, clap::Args)]
@@ -22,11 +22,12 @@ pub(super) struct Args {
     parent: Option<u32>,
 }
 
+/// Runs the guard post with this number until it is stopped, on systemd or under `up`.
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    loaded::publish(paths, &Daemon::Post(args.number));
+    loaded::publish_stamp(paths, &Daemon::Post(args.number));
     let (settings, posts) = super::posts::load_settings(paths)?;
     let number = args.number;
-    let count = posts.plan.count;
+    let count = posts.plan.post_count;
     if !(1..=count).contains(&number) {
         return Err(Failure::new(format!("there is no guard post {number}: [posts] has count = {count}")));
     }
@@ -35,8 +36,13 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     log_through_relay(relay.clone());
 
     let output = if super::brief_log::is_selected() { OutputRelay::discarding() } else { relay.clone() };
-    let config =
-        PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence: BRIEF_EVIDENCE, relay: output };
+    let config = GuardPostConfig {
+        number,
+        paths: paths.clone(),
+        posts: Arc::new(posts),
+        evidence: BRIEF_EVIDENCE,
+        relay: output,
+    };
 
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;

@@ -9,7 +9,7 @@ use zeta_bft_posts::commands::{memory, show};
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// Show which persona staffs each guard post, on which vendor, and why.
 ///
@@ -43,7 +43,9 @@ struct MemoryArgs {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let (settings, config) = load_settings(paths)?;
-    let Some(PostsCommand::Memory(memory)) = &args.command else { return show(paths, config.plan.count, args.json) };
+    let Some(PostsCommand::Memory(memory)) = &args.command else {
+        return show(paths, config.plan.post_count, args.json);
+    };
     let persona =
         NameResolver::for_personas(&settings).with_post_personas(Some(&config.plan)).resolve(&memory.persona, 1)?;
     memory::run(paths, &persona, memory.show, memory.revert, args.json)
@@ -53,7 +55,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 /// cannot be loaded.
 pub(super) fn read_staffing(paths: &Paths) -> Option<StaffingSummary> {
     let posts = zeta_bft_config::load(paths).ok()?.posts?;
-    Some(status::read_summary(paths, posts.plan.count))
+    Some(status::read_summary(paths, posts.plan.post_count))
 }
 
 /// Loads the configuration and splits off its `[posts]` section. Fails if there is no such section.
@@ -62,7 +64,7 @@ pub(super) fn load_settings(paths: &Paths) -> Result<(Settings, PostsConfig), Fa
     let posts = settings.posts.take().ok_or_else(|| {
         let hint = format!(
             "{}; see {}",
-            platform().add_table_advice("posts", paths.node_toml()),
+            current_platform().add_table_advice("posts", paths.node_toml()),
             manual::page_path("posts.md")
         );
         Failure::new("guard posts are not configured").hint(hint)

@@ -5,10 +5,10 @@ mod text;
 pub use crate::compat::cli::subject_lines; // released path
 pub(crate) use text::detail_lines;
 
-use super::ask::{Remote, Silence, block_on, inspect_client, json_line, print, print_to_reader, query};
+use super::ask::{Remote, Silence, block_on, inspect_client, json_line, print, print_if_open, query};
 use super::history::action::load_step_names;
 use super::names::{self, NameResolver};
-use super::overview::{ask_this_node, exit_code, unverified_overview};
+use super::overview::{ask_warden_or_local_agent, exit_code, unverified_overview};
 use super::status::problems::warden_outage;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
@@ -140,7 +140,7 @@ async fn ask_source(
     request: &QuorumRequest,
 ) -> Result<(NodeOverview, Option<KeyHolder>), Failure> {
     match source {
-        ViewSource::Local(paths) => ask_this_node(paths, request).await,
+        ViewSource::Local(paths) => ask_warden_or_local_agent(paths, request).await,
         ViewSource::Remote(remote) => {
             let asked = remote.query(async |channel| inspect_client(channel).quorum(request.clone()).await);
             let (view, agent) = asked.await.map_err(Silence::into_failure)?;
@@ -151,11 +151,11 @@ async fn ask_source(
 
 /// Prints every new view until interrupted or the pipe closes. Reconnects if the daemon goes away.
 async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
-    let clear_screen = if args.json { "" } else { Terminal::stdout().clear_screen() };
+    let clear_screen = if args.json { "" } else { Terminal::stdout().clear_screen_sequence() };
     let mut backoff = JitteredBackoff::new();
     let mut shown = false;
     let refresh = async |overview, agent| {
-        print_to_reader(&(clear_screen.to_owned() + &render_overview(source, overview, agent, args.json).await?))
+        print_if_open(&(clear_screen.to_owned() + &render_overview(source, overview, agent, args.json).await?))
     };
 
     loop {

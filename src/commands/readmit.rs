@@ -1,6 +1,6 @@
 //! `zeta-bft readmit`
 
-use super::ask::{operator_client, send_order};
+use super::ask::{operator_client, send_order_and_print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
@@ -22,5 +22,5 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let persona = super::names::resolve_persona(paths, &args.persona)?;
     let request = ReadmitRequest { persona: persona.to_string(), reason: args.reason };
-    send_order(paths, async |channel| operator_client(channel).readmit(request).await)
+    send_order_and_print(paths, async |channel| operator_client(channel).readmit(request).await)
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft release`
 
-use super::ask::{Target, operator_client, send_order};
+use super::ask::{Target, operator_client, send_order_and_print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
@@ -17,12 +17,13 @@ pub struct Args {
     reason: String,
 }
 
+/// Ends the hold on a subject, or on all of them. With `[posts]`, also ends the cool-downs that concern it.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let request = ReleaseRequest { subject: subject.clone(), reason: args.reason };
-    let code = match hold::persona_without_member(plan.as_ref(), subject.as_deref()) {
+    let code = match hold::persona_without_wrapper(plan.as_ref(), subject.as_deref()) {
         Some(persona) => hold::release_persona(paths, persona)?,
-        None => send_order(paths, async |channel| operator_client(channel).release(request).await)?,
+        None => send_order_and_print(paths, async |channel| operator_client(channel).release(request).await)?,
     };
     if code == ExitCode::SUCCESS
         && let Some(plan) = plan

@@ -22,13 +22,14 @@ pub(super) struct Args {
     step: bool,
 }
 
+/// Restores the persona's CLI or its damaged settings, and prints what was done. Only the persona's user may run this.
 pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(super::config_failure)?;
     if !settings.personas.contains_key(persona) {
         return Err(Failure::new(format!("persona `{persona}` is not configured")));
     }
     // Pass an empty PATH: the saved copy's manifest supplies the real one.
-    let target = RollbackTarget::new(super::wrap::rollback_members(&settings), persona, OsStr::new(""))?;
+    let target = RollbackTarget::new(super::wrap::node_personas(&settings), persona, OsStr::new(""))?;
     // With `--dir`, the personas run as the owner of the state directory.
     let uid = if ServiceManager::for_paths(paths) == ServiceManager::Up {
         rustix::fs::stat(paths.state())?.st_uid
@@ -47,12 +48,12 @@ pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -
         })?
     } else if *step {
         // If there are settings to restore, restore only those, because the updated CLI may then work.
-        match rollback::restore_settings(&target, RestoreRequester::Step)? {
+        match rollback::restore_settings(&target, RestoreRequester::RepairStep)? {
             Some(done) => done,
-            None => rollback::restore(&target, RestoreRequester::Step)?,
+            None => rollback::restore_cli_copy(&target, RestoreRequester::RepairStep)?,
         }
     } else {
-        rollback::restore(&target, RestoreRequester::Operator)?
+        rollback::restore_cli_copy(&target, RestoreRequester::Operator)?
     };
     say!("{done}");
     Ok(ExitCode::SUCCESS)

@@ -38,7 +38,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let RosterCommand::Sign(args) = args.command;
     let settings = config::load(paths).map_err(super::config_failure)?;
-    let _lock = zeta_bft_change::lock(paths)?;
+    let _lock = zeta_bft_change::lock_for_change(paths)?;
 
     let file = args.operator_key.unwrap_or_else(|| paths.operator_key());
     let operator = keys::load(&file).map_err(|error| match error {

@@ -50,11 +50,18 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             WardenSnapshot { paths, view, status: zeta_bft_published::runbooks::read(paths).unwrap_or_default() };
         match &args.command {
             None => list::print(&node, args.json),
-            Some(RunbooksCommand::Run(order)) => order::run_order(&node, order, false).await,
-            Some(RunbooksCommand::Undo(order)) => order::run_order(&node, order, true).await,
+            Some(RunbooksCommand::Run(order)) => order::run_order(&node, order, OrderAction::Run).await,
+            Some(RunbooksCommand::Undo(order)) => order::run_order(&node, order, OrderAction::Undo).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// What the operator orders to be done with a runbook.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OrderAction {
+    Run,
+    Undo,
 }
 
 /// The warden's state when the command began.

@@ -5,10 +5,10 @@ pub(super) mod problems;
 mod quiet;
 mod since;
 
-use super::ask::{PATIENCE, block_on, json_line, plain, print};
+use super::ask::{PATIENCE, block_on, json_line, print, replace_controls};
 use super::error::Failure;
 use super::names;
-use super::overview::{ask_this_node, exit_code};
+use super::overview::{ask_warden_or_local_agent, exit_code};
 use super::terminal::{Terminal, Tone};
 use std::process::ExitCode;
 use zeta_bft_config::{ConfigError, Settings};
@@ -80,7 +80,8 @@ async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::too_slow_problem(paths, &settings.policy));
 
-    let (overview, fleet) = tokio::join!(ask_this_node(paths, &everything), super::fleet::read_troubles(paths));
+    let (overview, fleet) =
+        tokio::join!(ask_warden_or_local_agent(paths, &everything), super::fleet::read_fleet_problems(paths));
     let (mut answer, code) = match overview {
         Ok((overview, None)) => {
             (status_from_overview(paths, settings, &overview, subject).await, exit_code(&overview.view))
@@ -94,7 +95,7 @@ async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8
     }
     answer.problems.extend(problems::guest_holds(paths, settings));
     match fleet {
-        Ok(troubles) => answer.problems.extend(problems::from_fleet_troubles(troubles, &answer.problems)),
+        Ok(fleet_problems) => answer.problems.extend(problems::from_fleet_problems(fleet_problems, &answer.problems)),
         Err(why) => answer.notes.push(why),
     }
 
@@ -139,7 +140,8 @@ async fn status_from_overview(
     }
 
     let posts = settings.and_then(|settings| settings.posts.as_ref());
-    let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::read_summary(paths, posts.plan.count)));
+    let staffing =
+        posts.map(|posts| format!("; {}", zeta_bft_posts::status::read_summary(paths, posts.plan.post_count)));
     NodeStatus {
         status: view.status.to_string(),
         starting: overview.is_starting(),
@@ -160,7 +162,7 @@ async fn status_without_warden(
 ) -> NodeStatus {
     let mut problems = vec![problems::warden_outage(paths, settings.as_ref().err()).await];
     // Report invalid configuration files separately only if the last valid copy was loaded instead. If nothing could be
-    // loaded, the `no_warden` problem above already includes the error.
+    // loaded, the warden's outage above already includes the error.
     if let Some(fault) = zeta_bft_config::problems::invalid_config_problem(paths)
         && settings.is_ok()
     {
@@ -176,24 +178,28 @@ async fn status_without_warden(
     }
 }
 
+/// Renders the status line, the notes, and then each problem with its labelled details.
 fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
-    let node = answer.node.as_ref().map(|node| format!("{}: ", plain(node))).unwrap_or_default();
+    let node = answer.node.as_ref().map(|node| format!("{}: ", replace_controls(node))).unwrap_or_default();
     let status = if answer.starting { "starting" } else { &answer.status };
-    let mut text =
-        terminal.wrap_lines(&format!("{node}{}: {}\n", terminal.paint_status_word(&plain(status)), answer.summary));
+    let mut text = terminal.wrap_lines(&format!(
+        "{node}{}: {}\n",
+        terminal.paint_status_word(&replace_controls(status)),
+        answer.summary
+    ));
     for note in &answer.notes {
-        text += &terminal.wrap_lines(&format!("{}\n", plain(note)));
+        text += &terminal.wrap_lines(&format!("{}\n", replace_controls(note)));
     }
 
     if let Some(line) = off_personas_line(&answer.problems) {
-        text += &terminal.wrap_lines(&format!("{}\n", plain(&line)));
+        text += &terminal.wrap_lines(&format!("{}\n", replace_controls(&line)));
     }
 
     for problem in
         fold::merge_missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_persona_off())
     {
         let tone = if problem.shown_severity() == Severity::Error { Tone::Bad } else { Tone::Warning };
-        text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
+        text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&replace_controls(&problem.text), 2)));
 
         let since = problem.span().map(|span| span.since_text(now_ms));
         let action = match problem.attention() {
@@ -213,7 +219,7 @@ fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
         ];
         for (label, detail) in details {
             if let Some(detail) = detail {
-                text += &terminal.field_line(label, &plain(detail));
+                text += &terminal.field_line(label, &replace_controls(detail));
             }
         }
     }

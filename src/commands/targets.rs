@@ -26,6 +26,8 @@ fn parse_host(text: &str) -> Result<String, &'static str> {
     Ok(if host.contains(':') { format!("[{host}]") } else { host })
 }
 
+/// Prints a Prometheus target for the warden, each agent and wrapper, and the fleet daemon. The wrapper of a persona
+/// that is turned off is left out.
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
 
@@ -46,7 +48,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if let Some(fleet) = &settings.fleet {
         daemons.push((
             "fleet".to_owned(),
-            fleet.metrics,
+            fleet.metrics_address,
             json!({ "daemon": "fleet", "fleet": fleet.cluster.as_str() }),
         ));
     }

@@ -1,6 +1,6 @@
 //! `zeta-bft test-page`
 
-use super::ask::{PATIENCE, Silence, block_on, json_line, plain, print, response_body, with_timeout};
+use super::ask::{PATIENCE, Silence, block_on, json_line, print, replace_controls, response_body, with_timeout};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use zeta_bft_net::v1::{PageResult, TestPageRequest};
 use zeta_bft_paging::digest::DAY_MS;
 use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
 const START_LIMIT: Duration = Duration::from_secs(45);
@@ -37,6 +37,7 @@ pub struct Args {
     json: bool,
 }
 
+/// Has the warden send a test page, or the digest, to every destination, and prints the result of each delivery.
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     if let Some(fault) = zeta_bft_config::fallback::find_fault(paths) {
@@ -59,21 +60,21 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no destination takes the digest").hint(hint));
     }
     if args.digest && page.digest_time.is_none() {
-        let setting = platform().setting_name("`page_digest` at the top of node.toml", "page.digest");
+        let setting = current_platform().setting_name("`page_digest` at the top of node.toml", "page.digest");
         complain!("warning: no digest is sent daily; set {setting}");
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
         let table = format!("[page] in {}", paths.node_toml().display());
         let hint = format!(
             "add a destination under {}; see {}",
-            platform().setting_name(&table, "page"),
+            current_platform().setting_name(&table, "page"),
             manual::page_path("paging.md")
         );
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
 
     let command_limit = page.command.as_ref().map_or(Duration::ZERO, |command| command.limit);
-    let limit = command_limit.max(page.http_limit) + START_LIMIT;
+    let limit = command_limit.max(page.http_timeout) + START_LIMIT;
     let results = block_on(async {
         with_timeout(limit, request_test_page(paths, args.digest)).await.map_err(|silence| match &silence {
             Silence::Refused(status) if status.code() == tonic::Code::Unimplemented => {
@@ -85,7 +86,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     let line = |result: &PageResult| match &result.error {
         None => format!("{}: delivered\n", result.destination),
-        Some(error) => format!("{}: failed: {}\n", result.destination, plain(error)),
+        Some(error) => format!("{}: failed: {}\n", result.destination, replace_controls(error)),
     };
     let output = if args.json {
         let mut json = serde_json::json!({ "results": results });

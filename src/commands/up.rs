@@ -5,7 +5,7 @@ use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_config::fallback;
-use zeta_bft_host::paths::{Paths, with_fallback};
+use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_root::policy::keep_saving;
 use zeta_bft_up::directory::{self, UpOptions};
 use zeta_bft_up::{self as up, UpError, Verbosity};
@@ -32,6 +32,7 @@ pub struct Args {
     verbose: bool,
 }
 
+/// Prepares and locks the state directory, and runs a whole committee in the foreground until it is interrupted.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let has_log_filter = std::env::var_os("RUST_LOG").is_some_and(|filter| !filter.is_empty());
     let verbosity = if args.verbose || has_log_filter {
@@ -52,11 +53,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     super::ask::block_on(async {
         let mut directory = directory::lock_and_prepare(&paths, &options).await.map_err(with_hint)?;
-        directory.paths = with_fallback(paths.clone());
+        directory.paths = with_config_fallback(paths.clone());
         // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
         // reports it.
-        let _ = fallback::save(&paths);
+        let _ = fallback::save_last_valid_copy(&paths);
 
         tokio::select! {
             ended = up::run(directory, &dir, verbosity, |line| say!("{line}")) => ended.map_err(with_hint),

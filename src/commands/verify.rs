@@ -6,7 +6,7 @@ mod inputs;
 mod journal_file;
 mod sequence;
 
-use super::ask::{plain, print};
+use super::ask::{print, replace_controls};
 use crate::commands::error::Failure;
 use checker::StatementChecker;
 use inputs::InputFiles;
@@ -42,7 +42,8 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let path = args.roster.unwrap_or_else(|| paths.roster());
     let roster = read_roster(&path).map_err(|failure| {
-        failure.hint(plain(&format!("{} must be a signed roster; pass another with --roster", path.display())))
+        failure
+            .hint(replace_controls(&format!("{} must be a signed roster; pass another with --roster", path.display())))
     })?;
 
     let mut written = Ok(());
@@ -60,7 +61,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     inputs.verify(&mut checker);
 
-    let code = exit_code(checker.faults, checker.empty);
+    let code = exit_code(checker.faults, checker.empty_files);
     written?;
     Ok(ExitCode::from(code))
 }
@@ -94,11 +95,12 @@ pub fn inspect(roster: Roster, files: &[(&str, &[u8])]) -> Report {
         inputs.add_bytes((*name).to_owned(), bytes.to_vec());
     }
     inputs.verify(&mut checker);
-    Report { faults: checker.faults, empty: checker.empty, lines }
+    Report { faults: checker.faults, empty: checker.empty_files, lines }
 }
 
-const fn exit_code(faults: usize, empty: usize) -> u8 {
-    match (faults, empty) {
+/// 1 if any check failed, or else 2 if any file was empty, or else 0.
+const fn exit_code(faults: usize, empty_files: usize) -> u8 {
+    match (faults, empty_files) {
         (0, 0) => 0,
         (0, _) => 2,
         _ => 1,
@@ -107,7 +109,7 @@ const fn exit_code(faults: usize, empty: usize) -> u8 {
 
 fn read_roster(path: &Path) -> Result<Roster, Failure> {
     let bytes = files::read_regular_or_pipe(path, zeta_bft_config::roster::MAX_BYTES)
-        .map_err(|error| Failure::new(plain(&format!("cannot read {}: {error}", path.display()))))?;
+        .map_err(|error| Failure::new(replace_controls(&format!("cannot read {}: {error}", path.display()))))?;
     Ok(Roster::open(&decode_envelope(&bytes)?, &Proto)?)
 }
 

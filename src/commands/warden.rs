@@ -36,16 +36,18 @@ pub struct Args {
     parent: Option<u32>,
 }
 
+/// Runs the warden until it is stopped or must restart. A failure is also saved, for `status` and for the page about a
+/// warden that stays down.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    loaded::publish(paths, &Daemon::Warden);
+    loaded::publish_stamp(paths, &Daemon::Warden);
 
     let (mut settings, roster) = load_settings_and_roster(paths).inspect_err(|_| {
         // Do not publish the parser's error: it could quote a line with a secret URL.
         let line = "cannot load the configuration or the roster; run `zeta-bft check-config`".to_owned();
         WardenExitError { fault: WardenFault::Other, line }.publish(paths);
     })?;
-    let mode_changed = follow_written_mode(&mut settings);
+    let mode_changed = obey_mode_in_invalid_config(&mut settings);
     let key = daemon::load_key(paths, paths.warden_key()).inspect_err(|error| {
         let is_lost = !matches!(error, KeyFileError::Exposed { .. } | KeyFileError::Io { .. });
         WardenExitError { fault: if is_lost { WardenFault::Key } else { WardenFault::Other }, line: error.to_string() }
@@ -65,7 +67,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let policy = Arc::clone(&settings.policy);
         let ended = if ServiceManager::for_paths(paths) == ServiceManager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
-                .with_runbooks(zeta_bft_up::runbook::commands(&settings))
+                .with_runbooks(zeta_bft_up::runbook::runbook_commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
             let courier = Courier::new(backend.clone(), |up, notice| async move { up.deliver(notice).await });
             warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
@@ -112,10 +114,10 @@ fn load_settings_and_roster(paths: &Paths) -> Result<(Settings, Arc<Roster>), Fa
 /// Switches `settings` to observe mode if the configuration files are invalid but say `mode = "observe"`. `settings`
 /// then come from the last valid copy, and the operator must still be able to stop repairs. The returned future
 /// completes when a later edit suspends or resumes repairs. The warden must then restart.
-fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
+fn obey_mode_in_invalid_config(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     let paths = settings.paths.clone();
-    let acts = settings.policy.mode == Mode::Act;
-    let is_suspended = acts && fallback::forbids_repairs(&paths);
+    let is_act_mode = settings.policy.mode == Mode::Act;
+    let is_suspended = is_act_mode && fallback::forbids_repairs(&paths);
     if is_suspended {
         Arc::make_mut(&mut settings.policy).mode = Mode::Observe;
     }
@@ -128,7 +130,7 @@ fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + us
         }
     };
     async move {
-        if !acts {
+        if !is_act_mode {
             return std::future::pending().await;
         }
 

@@ -51,9 +51,11 @@ pub struct Args {
     command: Vec<String>,
 }
 
+/// Runs the persona's wrapper until it is stopped. A command on the command line replaces the configured one, and turns
+/// rollback off.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (settings, mode_at_start) = load_wrapper_settings(paths, &args.persona)?;
-    loaded::publish_wrapper(paths, &args.persona, &settings);
+    loaded::publish_wrapper_stamp(paths, &args.persona, &settings);
     let WrapperSettings { mut persona, users, agent_uid, mut posts, ping, broken_ticks, has_custom_repair, rollback } =
         settings;
     let (relay, written) = OutputRelay::start()?;
@@ -74,7 +76,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 &args.persona,
                 rollback.consent,
             );
-            keeper.settings.halts = mode_at_start == Mode::Act;
+            keeper.settings.halts_when_exposed = mode_at_start == Mode::Act;
         }
     } else {
         // The command line overrides the configured command. The default probe is derived from the command, so
@@ -93,11 +95,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         persona: args.persona,
         paths: paths.clone(),
         settings: persona,
-        users: users.into_iter().map(|uid| uid.unwrap_or(own_uid)).collect(),
+        committee_uids: users.into_iter().map(|uid| uid.unwrap_or(own_uid)).collect(),
         agent_uid,
         posts: posts.map(std::sync::Arc::new),
-        ping,
-        broken_ticks,
+        ping_interval: ping,
+        broken_ticks_to_vote: broken_ticks,
         read_mode,
         kubelet_directories: |paths| {
             zeta_bft_config::load(paths).map(|node| k3s_directories(&node).kubelet).unwrap_or_default()
@@ -148,7 +150,7 @@ fn read_mode(paths: &Paths) -> Option<Mode> {
     Some(zeta_bft_config::load(paths).ok()?.policy.mode)
 }
 
-pub(super) fn rollback_members(settings: &Settings) -> NodePersonas<'_> {
+pub(super) fn node_personas(settings: &Settings) -> NodePersonas<'_> {
     NodePersonas { paths: &settings.paths, personas: persona_footprints(settings) }
 }
 
@@ -163,5 +165,6 @@ fn with_hint(error: WrapperError) -> Failure {
 
 /// Sends log events through the relay, so that a stalled log reader cannot make this process look hung.
 pub(super) fn log_through_relay(relay: OutputRelay) {
-    daemon::start_log_to(move || relay.clone(), false);
+    let use_colour = false;
+    daemon::start_log_to(move || relay.clone(), use_colour);
 }

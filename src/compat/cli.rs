@@ -40,7 +40,7 @@ pub fn order<F>(paths: &Paths, order: impl FnOnce(Operator) -> F) -> Result<Exit
 where
     F: Future<Output = Result<Response<v1::OperatorResponse>, Status>>,
 {
-    ask::send_order(paths, async |channel| {
+    ask::send_order_and_print(paths, async |channel| {
         order(Operator::new(channel).max_decoding_message_size(MAX_MESSAGE)).await.map(recode_response)
     })
 }

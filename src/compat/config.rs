@@ -31,8 +31,8 @@ pub mod k3s {
 }
 pub mod never {
     pub use zeta_bft_policy::never::{
-        AllowedDirectories as Grounds, AsideMode as Aside, ForbiddenStep as Never, check_command,
-        check_normalised as check_normal, check_path,
+        AllowedDirectories as Grounds, AsideMode as Aside, ForbiddenStep as Never, check_aside_path as check_path,
+        check_command, check_normalised as check_normal,
     };
 
     /// Checks that a step uses no forbidden command or path.

@@ -65,7 +65,7 @@ pub mod k3s {
     pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -> Section {
         let Facts { node, cast, accounts, agents, now } = *facts;
         doctor::k3s::check(
-            &doctor::k3s::K3sCheckInputs { node, cast: &cast.current(), accounts, agents, now },
+            &doctor::k3s::K3sCheckInputs { file_system: node, daemon_users: &cast.current(), accounts, agents, now },
             configured,
         )
     }

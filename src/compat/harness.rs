@@ -23,7 +23,7 @@ impl Capture {
     }
 
     pub fn outcome(&self, ended: Ended, duration: Duration) -> Outcome<'_> {
-        self.0.outcome(ended, duration)
+        self.0.to_finished_run(ended, duration)
     }
 }
 
@@ -53,6 +53,6 @@ impl<'a> Classifier<'a> {
     /// Classifies a tick. `now` is the tick's end; its time zone is used to parse quota reset times.
     pub fn classify(&self, capture: &Capture, ended: Ended, duration: Duration, now: &jiff::Zoned) -> Report {
         let report = self.0.classify(&capture.0, ended, duration, now);
-        Report { reading: report.reading, error_line: report.error_line, usage: report.usage }
+        Report { reading: report.classification, error_line: report.error_line, usage: report.usage }
     }
 }

@@ -28,7 +28,13 @@ pub struct Background<'a> {
 impl Background<'_> {
     fn with_current<T>(self, call: impl FnOnce(current::ViewContext<'_>) -> T) -> T {
         let Self { roster, policy, isolation, disk_trouble, now } = self;
-        call(current::ViewContext { roster, policy: &current_policy(policy), isolation, disk_trouble, now })
+        call(current::ViewContext {
+            roster,
+            policy: &current_policy(policy),
+            is_isolated: isolation,
+            has_disk_trouble: disk_trouble,
+            now,
+        })
     }
 }
 

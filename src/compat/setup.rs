@@ -31,7 +31,7 @@ pub mod outside {
 }
 
 pub mod succession {
-    pub use zeta_bft_setup::succession::{Succession, SuccessionError};
+    pub use zeta_bft_setup::succession::{RosterSuccession as Succession, SuccessionError};
 
     use super::{Settings, SigningKey, setup};
 

@@ -32,7 +32,7 @@ pub mod folder {
     impl Folder {
         /// Removes the sockets and the metrics address files.
         pub fn clear(&self) {
-            self.taken.clear();
+            self.taken.remove_runtime_files();
         }
     }
 

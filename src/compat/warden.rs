@@ -37,11 +37,11 @@ pub async fn run<B: Backend>(
 ) -> Result<(), WardenError> {
     let backend = Arc::new(backend);
     let adapter = Adapter(Arc::clone(&backend));
-    let courier = Courier::new(backend, |backend, notice| async move { backend.page(&notice.to_page()).await });
+    let courier = Courier::new(backend, |backend, notice| async move { backend.page(&notice.to_legacy_page()).await });
     let mut settings = crate::commands::warden::warden_settings(settings.current(), courier);
     // Send all pages to [`Backend::page`], whatever `[page]` configures. The backend gets no "resolved" notices.
     let only_backend = |_: &Paths| Some(PageRoutes { all: vec![Destination::Program], ..PageRoutes::default() });
-    settings.sources.routes = only_backend;
+    settings.file_readers.routes = only_backend;
     settings.fleet = None;
     settings.routes = only_backend(&settings.paths).unwrap_or_default();
     zeta_bft_warden::run(settings, roster, key, open, adapter, shutdown).await

@@ -22,7 +22,7 @@ impl Relay {
 
     /// Queues a line, or drops it if the queue stays full.
     pub async fn pass(&self, sink: StandardStream, line: Vec<u8>) {
-        self.0.pass(sink, line).await;
+        self.0.queue_line(sink, line).await;
     }
 
     /// Stops the writer after the lines that are already queued.
@@ -62,11 +62,11 @@ pub async fn run(
         persona,
         paths,
         settings,
-        users,
+        committee_uids: users,
         agent_uid: None,
         posts: None,
-        ping,
-        broken_ticks: Timing::default().broken_ticks,
+        ping_interval: ping,
+        broken_ticks_to_vote: Timing::default().broken_ticks,
         read_mode: |_| Some(zeta_bft_core::protocol::policy::Mode::Observe),
         kubelet_directories: |_| Vec::new(),
         has_custom_repair: false,

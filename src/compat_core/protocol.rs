@@ -2,7 +2,7 @@
 
 released! {
     certificate = zeta_bft_core::protocol::certificate::{CertificateError, CheckedCertificate, CheckedReceipt,
-        CheckedVote, MAX_AGE, ReceiptError, ReceiptSequence, SequenceError, check_receipt, vendor_of};
+        CheckedVote, MAX_AGE, ReceiptError, ReceiptSequence, SequenceError, check_receipt, persona_subject_vendor as vendor_of};
     cpu = zeta_bft_core::protocol::cpu::{CpuReading, SilenceExcuse as Kept, SchedulerState as Standing};
     equivocation = zeta_bft_core::protocol::equivocation::{AgentStatement as GuardianStatement, WindowOutcome as Observed, ProofError,
         ProvenEquivocation,

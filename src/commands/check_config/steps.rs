@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_config::Settings;
-use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_units};
+use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_own_units};
 use zeta_bft_host::ownership::FileSystemView;
-use zeta_bft_host::trusted_command::trusted_part;
+use zeta_bft_host::trusted_command::arguments_to_check;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_rollback::{self as rollback, RollbackTarget};
-use zeta_bft_root::step::{check_argv, persona};
+use zeta_bft_root::step::{check_root_may_run, persona};
 use zeta_bft_runbooks::settings::RunbookSettings;
 
 const PERSONA_HINT: &str = "; for a persona's own files, set user = \"persona\"";
@@ -31,14 +31,17 @@ impl StepProblem {
     }
 }
 
+/// Checks every ladder step and runbook, and returns what would keep each from running.
 pub(super) fn find_problems(settings: &Settings) -> Vec<StepProblem> {
-    let problems = steps_with_units(&settings.policy).filter_map(|(name, number, rung)| {
+    let problems = steps_with_own_units(&settings.policy).filter_map(|(name, number, rung)| {
         let problem = check_step(settings, settings.policy.subject(name)?, &rung.action, PERSONA_HINT).err()?;
         Some(problem.with_step_name(&format!("rung {number} of {name}")))
     });
     problems.chain(settings.runbooks.iter().flat_map(|runbook| check_runbook(settings, runbook))).collect()
 }
 
+/// Checks that a runbook's `check`, `run` and `undo` commands could run, and that the agents can see the paths that
+/// `check` names.
 fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<StepProblem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
 
@@ -49,7 +52,7 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<StepProble
         let action = if *as_persona && key != "check" {
             Action::RunAsPersona { program: program.clone(), args: args.to_vec(), limit: runbook.limit }
         } else {
-            Action::Run { argv: trusted_part(argv).to_vec(), limit: runbook.limit }
+            Action::Run { argv: arguments_to_check(argv).to_vec(), limit: runbook.limit }
         };
         let hint = if key == "check" { "" } else { PERSONA_HINT };
         let problem = check_step(settings, settings.policy.subject(&runbook.subject)?, &action, hint).err()?;
@@ -69,9 +72,12 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<StepProble
 
 /// Whether the agents' sandbox, or a directory that is closed to other users, hides `path`.
 fn is_hidden_from_agents(path: &Path) -> bool {
-    let sandboxed = ["/tmp", "/var/tmp", "/home", "/root", "/run/user", "/var/lib/zeta"];
+    let hidden_by_sandbox = ["/tmp", "/var/tmp", "/home", "/root", "/run/user", "/var/lib/zeta"];
     let is_closed = |above: &Path| above.metadata().is_ok_and(|meta| meta.mode() & 0o001 == 0);
-    path.is_absolute() && (sandboxed.iter().any(|dir| path.starts_with(dir)) || path.ancestors().skip(1).any(is_closed))
+    if !path.is_absolute() {
+        return false;
+    }
+    hidden_by_sandbox.iter().any(|dir| path.starts_with(dir)) || path.ancestors().skip(1).any(is_closed)
 }
 
 /// Checks that one step could run. If the subject belongs to a persona and the step's command is unsafe to run as root,
@@ -80,13 +86,14 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
     let dir = settings.paths.dir();
     if let Some((step, id)) = PersonaStep::from_action(action).zip(subject.kind.persona()) {
         let login = if dir.is_none() {
-            Some(persona::find_login(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
+            Some(persona::find_persona_account(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
         } else {
             None
         };
         return match step {
             PersonaStep::Run { program, .. } => {
-                check_executable(program, login.map(|login| (login.uid, login.gid))).map_err(StepProblem::Warning)
+                let user = login.map(|login| UserIds { uid: login.uid, gid: login.gid });
+                check_executable(program, user).map_err(StepProblem::Warning)
             }
             PersonaStep::Rollback if is_nix_build() => Ok(()),
             PersonaStep::Rollback => {
@@ -94,8 +101,8 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
                     Some(login) => login.search_path(),
                     None => std::env::var_os("PATH").unwrap_or_default(),
                 };
-                RollbackTarget::new(crate::commands::wrap::rollback_members(settings), id, &path)
-                    .and_then(|target| rollback::check(&target))
+                RollbackTarget::new(crate::commands::wrap::node_personas(settings), id, &path)
+                    .and_then(|target| rollback::check_can_roll_back(&target))
                     .map_err(|error| StepProblem::Warning(format!("no copy can be saved for rollback: {error}")))
             }
         };
@@ -108,7 +115,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
                 return check_executable(&argv[0], None).map_err(StepProblem::Warning);
             }
 
-            check_argv(&FileSystemView::this(), argv).map_err(|error| {
+            check_root_may_run(&FileSystemView::this(), argv).map_err(|error| {
                 let hint = if subject.vendor.is_some() { hint } else { "" };
                 StepProblem::Error(format!("{error}{hint}"))
             })?;
@@ -131,9 +138,16 @@ fn is_nix_build() -> bool {
     std::env::var_os("NIX_BUILD_TOP").is_some()
 }
 
-/// Checks that `user` (a uid and gid) may execute `program` and enter its parent directories. If `user` is `None`, any
-/// execute bit is enough.
-fn check_executable(program: &str, user: Option<(u32, u32)>) -> Result<(), String> {
+/// The user and group with which a step runs.
+#[derive(Clone, Copy)]
+struct UserIds {
+    uid: u32,
+    gid: u32,
+}
+
+/// Checks that `user` may execute `program` and enter its parent directories. If `user` is `None`, any execute bit is
+/// enough.
+fn check_executable(program: &str, user: Option<UserIds>) -> Result<(), String> {
     if is_nix_build() && !program.starts_with("/nix/store/") {
         return Ok(());
     }
@@ -144,8 +158,8 @@ fn check_executable(program: &str, user: Option<(u32, u32)>) -> Result<(), Strin
         let meta = path.metadata().map_err(failed)?;
         let bit = match user {
             None => 0o111,
-            Some((uid, _)) if uid == meta.uid() => 0o100,
-            Some((_, gid)) if gid == meta.gid() => 0o010,
+            Some(user) if user.uid == meta.uid() => 0o100,
+            Some(user) if user.gid == meta.gid() => 0o010,
             Some(_) => 0o001,
         };
         if meta.mode() & bit == 0 {

@@ -79,6 +79,7 @@ pub(super) fn read_all(directory: &Path) -> Result<Vec<ScoringCase>, CaseError> 
 }
 
 impl ScoringCase {
+    /// Reads one case: the expected cause from the TOML `file`, and the evidence from the `.txt` file beside it.
     fn read(file: &Path) -> Result<Self, CaseError> {
         let source = SourceFile { name: file.display().to_string(), text: read_text(file)? };
         let label: CaseLabel = toml::from_str(&source.text).map_err(|error| {
@@ -133,6 +134,7 @@ fn compile_pattern(file: &Path, text: &str) -> Result<Regex, CaseError> {
     }
 }
 
+/// Reads a case's file, without a byte order mark and with Unix line ends. An empty or binary file is an error.
 fn read_text(file: &Path) -> Result<String, CaseError> {
     let text =
         files::read_text(file, MAX_EVIDENCE as u64).map_err(|error| CaseError::Unreadable(file.to_owned(), error))?;

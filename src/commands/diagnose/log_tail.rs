@@ -9,12 +9,12 @@ const KEPT_BYTES: usize = 8 * 1024 * 1024;
 pub(super) struct LogTail<R> {
     input: R,
     kept: VecDeque<u8>,
-    is_cut: bool,
+    has_dropped_start: bool,
 }
 
 impl<R> LogTail<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, kept: VecDeque::new(), is_cut: false }
+        Self { input, kept: VecDeque::new(), has_dropped_start: false }
     }
 
     /// The input, for reading it without keeping its end.
@@ -23,7 +23,7 @@ impl<R> LogTail<R> {
     }
 
     /// Whether the input had only blank lines and journalctl's own notes, such as `-- No entries --`.
-    pub(super) fn is_empty(&mut self) -> bool {
+    pub(super) fn has_no_log_lines(&mut self) -> bool {
         let mut lines = self.kept.make_contiguous().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         lines.all(|line| line.is_empty() || (line.starts_with(b"-- ") && line.ends_with(b" --")))
     }
@@ -31,8 +31,8 @@ impl<R> LogTail<R> {
     /// The last whole lines. A partial line could start in the middle of a secret, which would then not be masked.
     pub(super) fn into_lines(self) -> Vec<u8> {
         let line_end = if self.kept.contains(&b'\n') { b'\n' } else { b'\r' };
-        let whole = self.kept.into_iter().skip_while(|byte| self.is_cut && *byte != line_end);
-        whole.map(|byte| if byte == line_end { b'\n' } else { byte }).collect()
+        let whole_lines = self.kept.into_iter().skip_while(|byte| self.has_dropped_start && *byte != line_end);
+        whole_lines.map(|byte| if byte == line_end { b'\n' } else { byte }).collect()
     }
 }
 
@@ -43,7 +43,7 @@ impl<R: Read> Read for LogTail<R> {
 
         let excess = self.kept.len().saturating_sub(KEPT_BYTES);
         self.kept.drain(..excess);
-        self.is_cut |= excess > 0;
+        self.has_dropped_start |= excess > 0;
         Ok(count)
     }
 }

@@ -68,7 +68,7 @@ impl ModelSelection {
         let mut models = candidates.into_iter();
 
         let limit = self.time_limit();
-        let start = |model: ModelClient| {
+        let start_asking = |model: ModelClient| {
             complain!("Sending {} bytes of masked evidence to {}.", evidence.len(), model.name());
             let evidence = evidence.to_owned();
             tokio::spawn(async move { model.diagnose(subject, &evidence, limit).await })
@@ -77,7 +77,7 @@ impl ModelSelection {
         until_interrupted(async {
             let mut opinions = Vec::new();
             while missing > 0 {
-                let running: Vec<_> = models.by_ref().take(missing).map(start).collect();
+                let running: Vec<_> = models.by_ref().take(missing).map(start_asking).collect();
                 missing = 0;
                 for task in running {
                     let opinion = task.await?;
@@ -122,7 +122,7 @@ fn models_on_path() -> Result<Vec<ModelClient>, Failure> {
 /// Runs `work`, and drops it on Ctrl-C. The models run in their own process groups, which that signal does not reach.
 pub(super) fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on(async {
-        let interrupted = runtime::wait_for_stop_signal()?;
+        let interrupted = runtime::stop_signal()?;
         tokio::select! {
             result = work => result,
             () = interrupted => Err(Failure::new("interrupted")),

@@ -57,6 +57,8 @@ fn merge_reports(reports: impl Iterator<Item = AgentReport>, is_verbose: bool) -
     merged.into_iter().flat_map(with_heading).collect()
 }
 
+/// Words one agent's verdict on `subject`, such as `DOWN BROKEN, the CLI does not start`. A fault class that only
+/// repeats the verdict is left out.
 fn verdict_line(subject: &SubjectView, view: &VerdictView) -> String {
     let class = match &view.fault_class {
         Some(class) if class.as_str() != view.verdict.as_str() => format!(" {class}"),
@@ -70,6 +72,8 @@ fn verdict_line(subject: &SubjectView, view: &VerdictView) -> String {
     format!("{}{class}, {reason}", view.verdict)
 }
 
+/// Describes one agent's check: the rule that matched and its explanation, then what the agent saw, why it takes no
+/// action, and what it could not check.
 fn check_lines(sample: &LookView) -> Vec<String> {
     let class = sample.fault_class.as_deref().unwrap_or("UP");
     let mut lines = vec![format!("{} ({class}): {}", sample.row, with_manual_path(&sample.says))];

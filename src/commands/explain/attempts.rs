@@ -51,6 +51,8 @@ fn collect_attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
     attempts
 }
 
+/// One line for a series of attempts that ended alike: its start, the action, the fault, the voters, the outcome and
+/// the number of attempts. A failure also gets its reason.
 fn series_line(series: &[HistoryEntry]) -> String {
     let last = series.last().expect("a series is not empty");
     let fault =

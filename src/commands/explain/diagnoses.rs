@@ -1,6 +1,6 @@
 //! The models' diagnoses in `zeta-bft explain`.
 
-use zeta_bft_cli::output::plain;
+use zeta_bft_cli::output::replace_controls;
 use zeta_bft_cli::terminal::{Terminal, Tone};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_diagnosis::store;
@@ -18,7 +18,7 @@ pub(super) struct Diagnoses {
     from_tick: Option<IncidentDiagnosis>,
     from_question: Option<IncidentDiagnosis>,
     /// Why there is no question about the present fault.
-    note: Option<String>,
+    why_not_asked: Option<String>,
 }
 
 impl Diagnoses {
@@ -36,14 +36,14 @@ impl Diagnoses {
         if present.is_none() {
             summaries.retain(|summary| summary.episode == episode);
         } else if let Some(since_ms) = since_ms {
-            summaries.retain(|summary| !summary.predates(since_ms));
+            summaries.retain(|summary| !summary.was_asked_by_operator_before(since_ms));
         }
 
         let is_configured = zeta_bft_config::load(paths).is_ok_and(|settings| settings.diagnosis.is_some());
         let has_current =
             summaries.iter().any(|summary| summary.workload.is_none() && summary.is_current(clock::unix_ms()));
         let note = match present {
-            Some(found) if is_configured && !has_current => why_not_asked(subject, found),
+            Some(assessment) if is_configured && !has_current => why_not_asked(subject, assessment),
             _ => None,
         };
 
@@ -51,13 +51,16 @@ impl Diagnoses {
             is_configured,
             from_tick: posts::read_tick_diagnosis(paths, subject, episode),
             from_question: posts::diagnosis_from_answers(&summaries, subject, episode),
-            note,
+            why_not_asked: note,
             summaries,
         }
     }
 
+    /// Renders a block for the reason why no model was asked, for each diagnosis, newest first, and for the diagnosis
+    /// from a guard post's tick.
     pub(super) fn render(&self, terminal: Terminal) -> String {
-        let mut blocks = Vec::from_iter(self.note.iter().map(|note| ("Diagnosis".to_owned(), vec![note.clone()])));
+        let mut blocks =
+            Vec::from_iter(self.why_not_asked.iter().map(|note| ("Diagnosis".to_owned(), vec![note.clone()])));
         blocks.extend(self.summaries.iter().rev().map(|summary| (summary.title(), summary.lines())));
         if let Some(found) = &self.from_tick {
             blocks.push((posts::title(found), found.lines.iter().map(|line| format!("> {line}")).collect()));
@@ -68,7 +71,7 @@ impl Diagnoses {
     pub(super) fn add_to_json(&self, json: &mut serde_json::Value) {
         if self.is_configured {
             json["diagnoses"] = self.summaries.iter().map(DiagnosisSummary::to_json).collect();
-            json["diagnosis_note"] = serde_json::json!(self.note);
+            json["diagnosis_note"] = serde_json::json!(self.why_not_asked);
         }
         if let Some(diagnosis) = self.from_question.as_ref().or(self.from_tick.as_ref()) {
             json["diagnosis"] = posts::to_json(diagnosis);
@@ -77,13 +80,15 @@ impl Diagnoses {
 }
 
 pub(super) fn render_block(title: &str, lines: &[String], terminal: Terminal) -> String {
-    let title = terminal.paint(Tone::Heading, &terminal.wrap_lines(&plain(title)));
-    let body: String = lines.iter().map(|line| terminal.wrap_lines(&format!("  {}\n", plain(line)))).collect();
+    let title = terminal.paint(Tone::Heading, &terminal.wrap_lines(&replace_controls(title)));
+    let body: String =
+        lines.iter().map(|line| terminal.wrap_lines(&format!("  {}\n", replace_controls(line)))).collect();
     format!("{title}\n{body}")
 }
 
-fn why_not_asked(subject: &str, found: HealthAssessment) -> Option<String> {
-    match (found.health, found.reason) {
+/// Explains why no model has been asked about the subject's fault. `None` if it has no fault.
+fn why_not_asked(subject: &str, assessment: HealthAssessment) -> Option<String> {
+    match (assessment.health, assessment.reason) {
         (Health::Ok | Health::Stopped | Health::Unknown, _) => None,
         (_, Some(Reason::Quota | Reason::Auth)) => Some("No model is asked about a quota or a login.".to_owned()),
         _ => {

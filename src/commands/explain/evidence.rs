@@ -18,6 +18,7 @@ pub(super) fn parse_workload(text: &str) -> Result<String, &'static str> {
     Err("expected a name such as kube-system/Deployment/coredns")
 }
 
+/// Prints the masked evidence about the subject `about`, or about one of its workloads. On a node, this needs root.
 pub(super) fn run(paths: &Paths, about: &str, workload: Option<&str>) -> Result<ExitCode, Failure> {
     if about.parse::<EpisodeId>().is_ok() {
         let failure = Failure::new("evidence describes the present, and is not kept for an episode");

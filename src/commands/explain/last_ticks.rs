@@ -87,6 +87,7 @@ fn read_logs(paths: &Paths, persona: &str) -> Option<LastTicks> {
 }
 
 impl ListedTick {
+    /// Describes the tick: one line with its end, result, duration and usage, and then its answer and its error.
     fn lines(&self) -> Vec<String> {
         let tick = &self.logged;
         let ended = jiff::Timestamp::from_millisecond(tick.ended_ms.cast_signed()).unwrap_or_default();

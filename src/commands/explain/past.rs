@@ -28,7 +28,7 @@ pub(super) struct RecordedRepairs {
 
 /// Reads the repairs of `about`, a subject or an episode, from the journal. For a subject, keeps only the latest ones.
 pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
-    let mut trail = HistoryReader::open(&paths.journal())?;
+    let mut history = HistoryReader::open(&paths.journal())?;
     let mut actions = Vec::new();
     let mut approvals = Vec::new();
     let mut has_gaps = false;
@@ -39,17 +39,17 @@ pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
             actions.push(entry);
         }
         if is_of_subject {
-            actions.drain(..count_older(&actions));
+            actions.drain(..count_entries_before_recent_repairs(&actions));
         }
     };
-    for event in trail.by_ref() {
+    for event in history.by_ref() {
         match event {
             HistoryEvent::Action(entry) => add(entry),
             HistoryEvent::Order(order) => approvals.extend(order.into_approval()),
             HistoryEvent::Missing { .. } | HistoryEvent::Unreadable { .. } => has_gaps = true,
         }
     }
-    trail.unfinished().for_each(add);
+    history.unfinished_actions().for_each(add);
 
     approvals.retain(|(episode, _)| actions.iter().any(|action| action.episode == *episode));
     Ok(RecordedRepairs { actions, approvals: approvals.into_iter().map(|(_, entry)| entry).collect(), has_gaps })
@@ -57,7 +57,7 @@ pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
 
 /// How many of `entries` to skip so that only the last `RECENT_REPAIRS` repairs remain. A runbook's answers, verdict
 /// and undo do not count as separate repairs.
-pub(super) fn count_older(entries: &[HistoryEntry]) -> usize {
+pub(super) fn count_entries_before_recent_repairs(entries: &[HistoryEntry]) -> usize {
     let begins_repair = |entry| {
         RunbookRecord::from_history_entry(entry)
             .is_none_or(|record| matches!(record.event, RunbookEventKind::Question | RunbookEventKind::Step))
@@ -66,7 +66,7 @@ pub(super) fn count_older(entries: &[HistoryEntry]) -> usize {
 }
 
 /// Prepends the repairs that began before the first entry of the warden's `timeline`.
-pub(super) fn extend_timeline(
+pub(super) fn prepend_past_repairs(
     timeline: &mut Vec<TimelineEntry>,
     actions: &[HistoryEntry],
     approvals: &[TimelineEntry],

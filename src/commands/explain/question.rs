@@ -1,7 +1,7 @@
 //! `zeta-bft explain SUBJECT --ask`
 
 use super::diagnoses::render_block;
-use crate::commands::ask::{ORDER_TIMEOUT, Silence, block_on, call_operator_socket, json_line, print};
+use crate::commands::ask::{ORDER_TIMEOUT, Silence, block_on, call_warden_as_operator, json_line, print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,18 +14,19 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::diagnosis_v1::StartRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait beyond the models' time limit, for the evidence and for earlier questions.
 const EXTRA_WAIT: Duration = Duration::from_mins(5);
 
+/// Has the warden ask the models for a diagnosis of `subject`, waits for their answers, and prints them.
 pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(|error| Failure::new(error).code(3))?;
     let Some(diagnosis) = settings.diagnosis else {
         let hint = format!(
             "{}; see {}",
-            platform().add_table_advice("diagnosis", paths.node_toml()),
+            current_platform().add_table_advice("diagnosis", paths.node_toml()),
             manual::page_path("diagnosis.md")
         );
         return Err(Failure::new("diagnosis is off by default, because it sends logs to the vendors").hint(hint));
@@ -33,7 +34,7 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
 
     let request = StartRequest { subject: subject.to_owned() };
     let started =
-        call_operator_socket(paths, async |channel| DiagnosisServiceClient::new(channel).start(request).await);
+        call_warden_as_operator(paths, async |channel| DiagnosisServiceClient::new(channel).start(request).await);
     let id = block_on(async { started.await.map_err(to_failure) })?.id;
 
     // Allow twice the time limit, because a persona that fails just before its limit is replaced by another one.
@@ -50,6 +51,7 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
     Ok(if summary.has_answer() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Explains why the warden did not start the diagnosis.
 fn to_failure(silence: Silence) -> Failure {
     match &silence {
         Silence::Refused(status) if status.code() == Code::Unimplemented => {
@@ -66,7 +68,7 @@ fn to_failure(silence: Silence) -> Failure {
 fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<DiagnosisSummary> {
     let deadline = clock::now() + limit;
     let mut listed_at = clock::now();
-    let mut shown = None;
+    let mut shown_note = None;
 
     while clock::now() < deadline.min(listed_at + ORDER_TIMEOUT) {
         std::thread::sleep(POLL_INTERVAL);
@@ -76,9 +78,9 @@ fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: boo
         }
 
         listed_at = clock::now();
-        if shows_progress && shown != summary.note {
-            shown = summary.note;
-            complain!("{}", shown.as_deref().unwrap_or_default());
+        if shows_progress && shown_note != summary.note {
+            shown_note = summary.note;
+            complain!("{}", shown_note.as_deref().unwrap_or_default());
         }
     }
     None

@@ -23,7 +23,7 @@ use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
 use zeta_bft_runbooks::settings::missing_safe_entries;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guard::{self, K3sInstallation};
 use zeta_bft_setup::systemctl;
 
@@ -60,6 +60,8 @@ pub(super) struct Args {
     renew: bool,
 }
 
+/// Makes this node's k3s a subject: writes its configuration, credential and drop-ins, and restarts the daemons. If k3s
+/// is guarded already, only updates the manifests and turns on the requested options.
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if args.renew {
         return renew_credentials(paths);
@@ -68,11 +70,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
-        let found = guard::find_k3s(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
-        if let Some(found) = &found {
-            manifests::update_installed(found, args.dry_run)?;
+        let installation = guard::find_k3s(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
+        if let Some(installation) = &installation {
+            manifests::update_installed(installation, args.dry_run)?;
         }
-        if add_extras(paths, &settings, found.as_ref(), args)? {
+        if enable_probes_and_options(paths, &settings, installation.as_ref(), args)? {
             // Restart the collector, which names only the pods that are watched. Ignore a failure, because the operator
             // may have masked its unit.
             let _ = run_systemctl(&["try-restart", "--job-mode=ignore-requirements", "zeta-bft-lookout.service"]);
@@ -82,20 +84,20 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let unit = args.unit.as_deref().map(config::full_unit_name);
-    let found = guard::find_k3s(unit.as_deref())
+    let installation = guard::find_k3s(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
         .map_err(|error| match error {
             DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
             _ => Failure::new(error).hint(format!(
                 "run it as root, or {} as {} describes",
-                platform().add_table_advice("subjects.k3s", "node.toml"),
+                current_platform().add_table_advice("subjects.k3s", "node.toml"),
                 manual::page_path("k3s.md")
             )),
         })?;
 
     let file = paths.conf_d().join("k3s.toml");
     let credentials = guard::credential_directory(paths);
-    let lacks_kube_proxy = found.lacks_kube_proxy();
+    let lacks_kube_proxy = installation.lacks_kube_proxy();
     if lacks_kube_proxy.is_none() {
         complain!(
             "note: kube-proxy does not listen, but this worker may still be joining. If its servers run with \
@@ -104,31 +106,31 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let subject_table =
-        |has_certificate| found.subject_toml(&credentials, has_certificate, lacks_kube_proxy == Some(true));
+        |has_certificate| installation.subject_toml(&credentials, has_certificate, lacks_kube_proxy == Some(true));
     let has_certificate = || credential::is_installed(&credentials);
     if args.dry_run {
-        say!("# {}\n{}", file.display(), subject_table(found.setup.server || has_certificate()));
-        for (path, text) in found.drop_ins() {
+        say!("# {}\n{}", file.display(), subject_table(installation.setup.server || has_certificate()));
+        for (path, text) in installation.drop_ins() {
             say!("# {}\n{text}", path.display());
         }
-        add_extras(paths, &settings, Some(&found), args)?;
+        enable_probes_and_options(paths, &settings, Some(&installation), args)?;
         return Ok(ExitCode::SUCCESS);
     }
-    if platform().is_nixos() {
-        return Err(nixos_refusal(platform().guard_k3s_advice()));
+    if current_platform().is_nixos() {
+        return Err(nixos_refusal(current_platform().guard_k3s_advice()));
     }
     if file.exists() {
         return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
     }
 
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let ca = files::read_regular(&found.ca_file(), files::SMALL_FILE).map_err(|error| {
-        Failure::new(format!("cannot read {}: {error}", found.ca_file().display()))
+    let ca = files::read_regular(&installation.ca_file(), files::SMALL_FILE).map_err(|error| {
+        Failure::new(format!("cannot read {}: {error}", installation.ca_file().display()))
             .hint("run it as root, after k3s has started once")
     })?;
     write_if_absent(&credentials.join("ca.crt"), &ca)?;
-    if found.setup.server {
-        issue_credential(&found, has_certificate())?;
+    if installation.setup.server {
+        issue_credential(&installation, has_certificate())?;
     }
 
     write_if_absent(&file, subject_table(has_certificate()).as_bytes())?;
@@ -138,10 +140,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             Failure::new(error).hint(format!("{} was removed again; see `--dry-run` for its text", file.display()))
         );
     }
-    for (path, text) in found.drop_ins() {
+    for (path, text) in installation.drop_ins() {
         write_if_absent(&path, text.as_bytes())?;
     }
-    add_extras(paths, &settings, Some(&found), args)?;
+    enable_probes_and_options(paths, &settings, Some(&installation), args)?;
 
     run_systemctl(&["daemon-reload"])?;
     // Restart the collector, because it exited while the node had no k3s subject. A failure, such as a masked unit, is
@@ -153,31 +155,31 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     restart_daemons()?;
 
-    say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
+    say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", installation.unit);
     say!(
         "It has `exit0 = \"fault\"`, because k3s exits with 0 when containerd dies. `systemctl stop` still keeps it stopped."
     );
     if !has_certificate() {
-        credential::explain_how_to_issue(&found);
+        credential::explain_how_to_issue(&installation);
     }
     mention_observe_mode(&settings);
     print_optional_features(paths)
 }
 
 /// Opens the sandbox for the probes, and turns on the options in `args`. Returns whether anything changed.
-fn add_extras(
+fn enable_probes_and_options(
     paths: &Paths,
     settings: &config::Settings,
-    found: Option<&K3sInstallation>,
+    installation: Option<&K3sInstallation>,
     args: &Args,
 ) -> Result<bool, Failure> {
     let mut has_changed = false;
-    if let Some(found) = found
-        && !platform().is_nixos()
-        && found.setup.kubelet.is_some()
+    if let Some(installation) = installation
+        && !current_platform().is_nixos()
+        && installation.setup.kubelet.is_some()
     {
-        has_changed |= allow_service_probe(found, args.dry_run)?;
-        has_changed |= allow_dns_probe(found, settings, args.dry_run)?;
+        has_changed |= allow_service_probe(installation, args.dry_run)?;
+        has_changed |= allow_dns_probe(installation, settings, args.dry_run)?;
     }
     if let Some((name, k3s)) = settings.k3s.first_key_value()
         && k3s.credential == ApiCredential::Nobody
@@ -185,7 +187,7 @@ fn add_extras(
         has_changed |= credential::configure_installed(paths, name.as_str(), args.dry_run)?;
     }
     if args.watch_pods {
-        has_changed |= add_pod_watch(paths, found, args.dry_run)?;
+        has_changed |= add_pod_watch(paths, installation, args.dry_run)?;
     }
     if args.safe_runbooks {
         has_changed |= add_safe_runbooks(paths, settings, args.dry_run)?;
@@ -198,20 +200,24 @@ fn nixos_refusal(hint: &str) -> Failure {
 }
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
-fn allow_service_probe(found: &K3sInstallation, dry_run: bool) -> Result<bool, Failure> {
-    let addresses = match block_on(async { Ok(service::look_up_addresses_as_root(&found.setup).await) })? {
-        Ok(addresses) => addresses.allow_list(),
+fn allow_service_probe(installation: &K3sInstallation, dry_run: bool) -> Result<bool, Failure> {
+    let addresses = match block_on(async { Ok(service::look_up_addresses_as_root(&installation.setup).await) })? {
+        Ok(addresses) => addresses.ip_allow_list(),
         Err(why) => {
             complain!("note: cannot look up the kubernetes Service ({why}). Run this again as root once k3s is ready.");
             return Ok(false);
         }
     };
 
-    write_allow_drop_in(Path::new(SERVICE_DROP_IN), &addresses, dry_run)
+    write_ip_allow_drop_in(Path::new(SERVICE_DROP_IN), &addresses, dry_run)
 }
 
 /// Opens the pod network to the agents, or closes it if the DNS probe is off. Returns whether that changed their unit.
-fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
+fn allow_dns_probe(
+    installation: &K3sInstallation,
+    settings: &config::Settings,
+    dry_run: bool,
+) -> Result<bool, Failure> {
     let path = Path::new(DNS_DROP_IN);
     let is_probe_off = settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS_RULE);
     if is_probe_off {
@@ -224,11 +230,11 @@ fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run
         return Ok(true);
     }
 
-    let Some(addresses) = block_on(async { Ok(dns::sandbox::ip_allow_list(&found.setup).await) })? else {
+    let Some(addresses) = block_on(async { Ok(dns::sandbox::ip_allow_list(&installation.setup).await) })? else {
         complain!("note: cannot find the pod network or its DNS address. Run this again as root once a pod runs here.");
         return Ok(false);
     };
-    let has_changed = write_allow_drop_in(path, &addresses, dry_run)?;
+    let has_changed = write_ip_allow_drop_in(path, &addresses, dry_run)?;
     if has_changed {
         say!(
             "To probe the cluster's DNS, the agents may now reach the whole pod network, on any port ({addresses}). \
@@ -239,7 +245,7 @@ fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run
 }
 
 /// Writes a drop-in that lets the agents reach `addresses`. Returns whether it changed.
-fn write_allow_drop_in(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
+fn write_ip_allow_drop_in(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
     let text = format!("# `zeta-bft guard k3s` rewrites this file.\n[Service]\nIPAddressAllow={addresses}\n");
     if dry_run {
         say!("# {}\n{text}", path.display());
@@ -264,16 +270,16 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
     if text.is_empty() {
         return Ok(false);
     }
-    if platform().is_nixos() && !dry_run {
+    if current_platform().is_nixos() && !dry_run {
         return Err(nixos_refusal("set zeta.bft.k3s.safeRunbooks = true"));
     }
-    add_fragment(paths, &file, &text, "some safe runbooks", dry_run)
+    add_config_fragment(paths, &file, &text, "some safe runbooks", dry_run)
 }
 
 /// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
-fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) -> Result<bool, Failure> {
-    if platform().is_nixos() && !dry_run {
-        return Err(nixos_refusal(platform().watch_pods_advice()));
+fn add_pod_watch(paths: &Paths, installation: Option<&K3sInstallation>, dry_run: bool) -> Result<bool, Failure> {
+    if current_platform().is_nixos() && !dry_run {
+        return Err(nixos_refusal(current_platform().watch_pods_advice()));
     }
 
     // Only a dry run has no subject yet.
@@ -287,8 +293,8 @@ fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) 
         return Ok(false);
     }
 
-    match found {
-        Some(found) if found.setup.server => manifests::PODS.install(found, dry_run)?,
+    match installation {
+        Some(installation) if installation.setup.server => manifests::PODS.install(installation, dry_run)?,
         _ => complain!(
             "note: the right to watch pods is granted on a server, by this command or with {SHARE_DIR}/rbac-pods.yaml."
         ),
@@ -300,7 +306,7 @@ fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) 
     let file = paths.conf_d().join("k3s-pods.toml");
     let name = subject.map_or("k3s", |(name, _)| name.as_str());
     let text = format!("[subjects.{name:?}]\npod_namespaces = [\"kube-system\"]\n");
-    add_fragment(paths, &file, &text, "the pod watch", dry_run)
+    add_config_fragment(paths, &file, &text, "the pod watch", dry_run)
 }
 
 fn watches_pods(settings: &config::Settings) -> bool {
@@ -309,7 +315,7 @@ fn watches_pods(settings: &config::Settings) -> bool {
 
 /// Writes a new file of `conf.d` that turns on `feature`, and removes it again if it makes the configuration invalid.
 /// Returns whether the configuration changed.
-fn add_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: bool) -> Result<bool, Failure> {
+fn add_config_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: bool) -> Result<bool, Failure> {
     if dry_run {
         say!("# {}\n{text}", file.display());
         return Ok(false);
@@ -327,6 +333,8 @@ fn add_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: 
     Ok(true)
 }
 
+/// Restarts the executor, the warden and the agents, as far as they run. If the warden runs, also restarts the evidence
+/// service.
 fn restart_daemons() -> Result<(), Failure> {
     // Without this job mode, the restart would also start stopped dependencies.
     run_systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
@@ -344,12 +352,16 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
 
     if !watches_pods(&settings) {
-        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED_TEXT, platform().watch_pods_advice());
+        say!(
+            "\nNote: {}. To watch those of kube-system, {}.",
+            pods::UNWATCHED_TEXT,
+            current_platform().watch_pods_advice()
+        );
     }
     say!(
         "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
-        platform().add_runbook_advice("NAME"),
-        platform().apply_advice()
+        current_platform().add_runbook_advice("NAME"),
+        current_platform().apply_config_advice()
     );
     for entry in ENTRIES {
         let state = if entry.is_enabled(&settings.runbooks) { "on" } else { "off" };
@@ -358,11 +370,11 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Issues the agents' client certificate for k3s if `exists` is false, and installs its RBAC manifest. A failure to
+/// Issues the agents' client certificate for k3s unless they have one, and installs its RBAC manifest. A failure to
 /// issue it is only a warning, because k3s can be guarded without the certificate.
-fn issue_credential(found: &K3sInstallation, exists: bool) -> Result<(), Failure> {
-    let server = found.setup.data_dir.join("server");
-    if !exists {
+fn issue_credential(installation: &K3sInstallation, has_certificate: bool) -> Result<(), Failure> {
+    let server = installation.setup.data_dir.join("server");
+    if !has_certificate {
         let mut mint = Command::new(Path::new(SHARE_DIR).join("mint-credential"));
         // Discard the script's output: it lists manual steps that this command does itself.
         match mint.arg("--tls").arg(server.join("tls")).stdin(Stdio::null()).stdout(Stdio::null()).status() {
@@ -379,7 +391,9 @@ fn issue_credential(found: &K3sInstallation, exists: bool) -> Result<(), Failure
             }
         }
     }
-    manifests::PROBES.install(found, false)
+
+    let dry_run = false;
+    manifests::PROBES.install(installation, dry_run)
 }
 
 /// On a k3s server, runs `mint-credential --renew` for each credential that exists.
@@ -392,7 +406,8 @@ fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
 
     let settings = config::load(paths).map_err(config_failure)?;
     let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
-    let discovered = || guard::find_k3s(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
+    let discovered =
+        || guard::find_k3s(None)?.ok().map(|installation| (installation.setup.role(), installation.setup.data_dir));
     let Some((NodeRole::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
 
     // Find the script relative to this program, because NixOS has no /usr/share.

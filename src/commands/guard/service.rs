@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guardable::{self, GuardableUnit};
 
 #[derive(Debug, clap::Args)]
@@ -47,6 +47,7 @@ pub(super) struct Args {
 }
 
 impl Args {
+    /// Whether no unit, name, probe or `--dry-run` was given.
     pub(super) fn is_empty(&self) -> bool {
         let has_probe = self.http.is_some() || self.tcp.is_some() || !self.command.is_empty();
         self.unit.is_none() && self.name.is_none() && !has_probe && !self.options.dry_run
@@ -66,6 +67,7 @@ impl Args {
     }
 }
 
+/// Adds the service as a subject, and says which failures are then noticed. With `--remove`, stops guarding it.
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let Some(typed) = &args.unit else {
         return Err(Failure::new("name the unit to guard").hint("example: zeta-bft guard nginx").code(2));
@@ -79,7 +81,13 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return unguard(paths, &settings, typed, &args.options);
     }
 
-    let GuardableUnit { unit, is_job, is_oneshot, hides_its_exit, final_exits } = guardable::find_service(typed)?;
+    let GuardableUnit {
+        unit,
+        is_job,
+        is_oneshot,
+        lacks_known_main_process: hides_its_exit,
+        restart_prevent_exit_status: final_exits,
+    } = guardable::find_guardable_service(typed)?;
     let name = choose_subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
@@ -136,7 +144,7 @@ pub(super) fn mention_observe_mode(settings: &Settings) {
     if settings.policy.mode == Mode::Observe {
         say!(
             "This node is in observe mode: nothing is repaired until you {}.",
-            platform().set_mode_advice("zeta-bft", "act")
+            current_platform().set_mode_advice("zeta-bft", "act")
         );
     }
 }

@@ -1,6 +1,6 @@
 //! The record of an operator's command, which `history --operator` prints and `verify` reads.
 
-use crate::commands::ask::plain;
+use crate::commands::ask::replace_controls;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_host::dates::rfc3339_s;
@@ -66,6 +66,6 @@ impl OrderEntry {
             OrderKind::Readmit => format!("readmission of {subject}"),
         };
         let separator = if reason.is_empty() { "" } else { ": " };
-        plain(&format!("{seq}  {at}  {command} (uid {uid}){separator}{}", mask(reason)))
+        replace_controls(&format!("{seq}  {at}  {command} (uid {uid}){separator}{}", mask(reason)))
     }
 }

@@ -1,7 +1,7 @@
 //! `zeta-bft history --outages`
 
 use super::{Args, warn};
-use crate::commands::ask::{ask_view, block_on, json_line, plain, print_to_reader};
+use crate::commands::ask::{ask_view, block_on, json_line, print_if_open, replace_controls};
 use crate::commands::error::Failure;
 use crate::commands::names;
 use crate::commands::terminal::Terminal;
@@ -69,7 +69,7 @@ struct SubjectTotals<'a> {
 
 struct SubjectOutage<'a> {
     name: &'a str,
-    subject: &'a SubjectHistory,
+    history: &'a SubjectHistory,
     outage: RecordedOutage,
     spans_reboot: bool,
 }
@@ -97,8 +97,8 @@ pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
 
     let since_ms = args.since.and_then(|since| since.as_millisecond().try_into().ok()).unwrap_or_default();
     let now_ms = clock::unix_ms();
-    let is_current = !args.offline && record.is_current(now_ms);
-    let until_ms = if is_current { now_ms } else { record.alive_ms };
+    let is_record_current = !args.offline && record.is_current(now_ms);
+    let until_ms = if is_record_current { now_ms } else { record.alive_ms };
 
     let mut events = Vec::from_iter(record.boots.iter().filter(|boot| boot.at_ms >= since_ms).map(OutageOrBoot::Boot));
     let mut totals = Vec::new();
@@ -109,7 +109,12 @@ pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
             subject.incidents_since(since_ms, until_ms)
         };
         let entry = |outage| {
-            OutageOrBoot::Outage(SubjectOutage { name, subject, spans_reboot: record.has_reboot_in(&outage), outage })
+            OutageOrBoot::Outage(SubjectOutage {
+                name,
+                history: subject,
+                spans_reboot: record.had_reboot_during(&outage),
+                outage,
+            })
         };
         events.extend(outages.into_iter().map(entry));
         totals.push(SubjectTotals::new(name, subject, since_ms, until_ms));
@@ -120,10 +125,10 @@ pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
         let lines = events.iter().map(OutageOrBoot::to_json_line).chain(totals.iter().map(OutagesJsonLine::Total));
         lines.map(|line| json_line(&line)).collect::<Result<_, _>>()?
     } else {
-        render(&events, &totals, is_current, Terminal::stdout())
+        render(&events, &totals, is_record_current, Terminal::stdout())
     };
-    print_to_reader(&text)?;
-    if !is_current {
+    print_if_open(&text)?;
+    if !is_record_current {
         warn(&format!("the record ends at {}", rfc3339_s(until_ms / 1000)));
     }
     Ok(())
@@ -141,6 +146,7 @@ fn read_record(paths: &Paths) -> Result<OutageRecord, Failure> {
 }
 
 impl<'a> SubjectTotals<'a> {
+    /// Adds up a subject's outages, downtime and uptime between `since_ms` and `until_ms`.
     fn new(name: &'a str, subject: &SubjectHistory, since_ms: u64, until_ms: u64) -> Self {
         let periods = subject.periods(since_ms, until_ms);
         let time_ms = |state| {
@@ -180,7 +186,7 @@ impl OutageOrBoot<'_> {
 impl SubjectOutage<'_> {
     fn to_json_line(&self) -> OutagesJsonLine<'_> {
         let outage = &self.outage;
-        let repairs = self.subject.repairs_during(outage);
+        let repairs = self.history.repairs_during(outage);
         let repairs = repairs.map(|repair| RepairLine {
             at: rfc3339_ms(repair.at_ms),
             action: &repair.action,
@@ -213,14 +219,14 @@ impl SubjectOutage<'_> {
         format!("{} down for {}{times}: {cause}", self.name, duration_text(outage.down_ms))
     }
 
-    /// How the outage ended, whether it paged, and its repairs.
-    fn details(&self, is_current: bool) -> String {
+    /// How the outage ended, whether it paged, and its repairs. It is called ongoing only if the record is up to date.
+    fn details(&self, is_record_current: bool) -> String {
         let end = match self.outage.end.map(|end| (end.by, rfc3339_s(end.at_ms / 1000))) {
             Some((OutageEndReason::Recovery, at)) => format!("worked again at {at}"),
             Some((OutageEndReason::Hold, at)) => format!("held at {at}"),
             Some((OutageEndReason::Stop, at)) => format!("stopped at {at}"),
             Some((OutageEndReason::Removal, at)) => format!("removed at {at}"),
-            None if is_current && self.subject.state == UptimeState::Down => "still down".to_owned(),
+            None if is_record_current && self.history.state == UptimeState::Down => "still down".to_owned(),
             None => "no end was recorded".to_owned(),
         };
         let paged = if self.outage.paged { "paged" } else { "not paged" };
@@ -229,7 +235,7 @@ impl SubjectOutage<'_> {
         if self.spans_reboot {
             parts.push("spans a reboot, whose gap is not counted".to_owned());
         }
-        parts.extend(self.subject.repair_summary(&self.outage));
+        parts.extend(self.history.repair_summary(&self.outage));
         parts.join("; ")
     }
 }
@@ -238,21 +244,27 @@ fn duration_text(ms: u64) -> String {
     if ms == 0 { "0 s".to_owned() } else { human_duration(Duration::from_millis(ms)) }
 }
 
-fn render(events: &[OutageOrBoot<'_>], totals: &[SubjectTotals<'_>], is_current: bool, terminal: Terminal) -> String {
+/// Renders one line for each outage or reboot, and then the table of each subject's totals.
+fn render(
+    events: &[OutageOrBoot<'_>],
+    totals: &[SubjectTotals<'_>],
+    is_record_current: bool,
+    terminal: Terminal,
+) -> String {
     let mut text = if events.is_empty() { "no outages found\n".to_owned() } else { String::new() };
     for event in events {
         let line = match event {
-            OutageOrBoot::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_current)),
+            OutageOrBoot::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_record_current)),
             OutageOrBoot::Boot(boot) => boot.text(),
         };
         let line = format!("{}  {line}", rfc3339_s(event.start_ms() / 1000));
-        text += &(terminal.wrap(&plain(&line), INDENT) + "\n");
+        text += &(terminal.wrap(&replace_controls(&line), INDENT) + "\n");
     }
 
     let mut rows = vec![["SUBJECT", "OUTAGES", "DOWN", "UP"].map(str::to_owned).to_vec()];
     for total in totals {
         rows.push(vec![
-            plain(total.subject),
+            replace_controls(total.subject),
             total.outages.to_string(),
             duration_text(total.down_ms),
             duration_text(total.up_ms),

@@ -1,6 +1,6 @@
 //! Folds a series of retries that ended alike, so that a fault which lasts all day takes a few lines of text.
 
-use crate::commands::ask::plain;
+use crate::commands::ask::replace_controls;
 use std::collections::BTreeMap;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::receipts::is_retry;
@@ -14,7 +14,7 @@ pub(super) struct RetrySeries {
     /// The journal positions of the entries of each subject's series, oldest first.
     series: BTreeMap<String, Vec<Vec<u64>>>,
     /// Each subject's latest entry, if that was a retry.
-    latest: BTreeMap<String, HistoryEntry>,
+    latest_retries: BTreeMap<String, HistoryEntry>,
 }
 
 /// How an entry is printed.
@@ -23,14 +23,14 @@ pub(super) enum Folding {
     Shown,
     Folded,
     /// It ends a series, of which this many entries were folded.
-    After(usize),
+    EndsFoldedSeries(usize),
 }
 
 impl RetrySeries {
     /// Adds `entry` to its subject's series if it is a retry, or else ends that series. Call it for each entry, oldest
     /// first.
     pub(super) fn add(&mut self, entry: &HistoryEntry) {
-        let before = self.latest.remove(&entry.subject);
+        let before = self.latest_retries.remove(&entry.subject);
         if !is_retry(entry) {
             return;
         }
@@ -42,17 +42,19 @@ impl RetrySeries {
         } else {
             all.push(vec![entry.seq]);
         }
-        self.latest.insert(entry.subject.clone(), entry.clone());
+        self.latest_retries.insert(entry.subject.clone(), entry.clone());
     }
 
     /// Decides how `entry` is printed. The first and the last retry of a series are shown, and the others are folded.
     pub(super) fn folding(&self, entry: &HistoryEntry) -> Folding {
         let all = self.series.get(&entry.subject).map_or(&[][..], Vec::as_slice);
-        let begun = &all[..all.partition_point(|series| series[0] < entry.seq)];
-        let Some(series) = begun.last().filter(|series| series.len() >= MIN_SERIES) else { return Folding::Shown };
+        let begun_before_entry = &all[..all.partition_point(|series| series[0] < entry.seq)];
+        let Some(series) = begun_before_entry.last().filter(|series| series.len() >= MIN_SERIES) else {
+            return Folding::Shown;
+        };
 
         match series.binary_search(&entry.seq) {
-            Ok(index) if index == series.len() - 1 => Folding::After(series.len() - 2),
+            Ok(index) if index == series.len() - 1 => Folding::EndsFoldedSeries(series.len() - 2),
             Ok(_) => Folding::Folded,
             Err(_) => Folding::Shown,
         }
@@ -61,7 +63,7 @@ impl RetrySeries {
 
 /// The line that stands for the folded entries.
 pub(super) fn folded_line(subject: &str, count: usize) -> String {
-    plain(&format!("...  {count} more retries of {subject} ended alike; --json lists each")) + "\n"
+    replace_controls(&format!("...  {count} more retries of {subject} ended alike; --json lists each")) + "\n"
 }
 
 /// Whether two retries ended alike. Their actions are not compared, because a restart and a `reset-failed` differ only
@@ -80,7 +82,7 @@ mod tests {
 
     #[test]
     fn the_middle_of_a_series_is_folded_and_a_step_or_another_result_ends_the_series() {
-        use Folding::{After, Folded, Shown};
+        use Folding::{EndsFoldedSeries, Folded, Shown};
         let lines = [
             ("shop", "", "failed", Shown),
             ("shop", "retry", "failed", Shown),
@@ -88,7 +90,7 @@ mod tests {
             ("db", "retry", "failed", Shown),
             ("shop", "retry", "failed", Folded),
             ("db", "retry", "failed", Shown),
-            ("shop", "retry", "failed", After(2)),
+            ("shop", "retry", "failed", EndsFoldedSeries(2)),
             ("db", "retry", "failed", Shown),
             ("shop", "retry", "ok", Shown),
             ("db", "", "failed", Shown),

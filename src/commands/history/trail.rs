@@ -49,14 +49,14 @@ pub(crate) struct HistoryReader {
     journal: Option<File>,
     /// The sequence number of the last record that is synced to disk. Later records are not shown, because a crash
     /// could still lose them (safety rule S9).
-    synced: u64,
+    last_synced_seq: u64,
     segments: VecDeque<Segment>,
     /// The file being read, and its archive segment (`None` for the live journal).
     current: Option<(RecordReader<File>, Option<Segment>)>,
-    ready: VecDeque<HistoryEvent>,
+    pending_events: VecDeque<HistoryEvent>,
     /// Every record up to this sequence number was read or reported as missing.
-    covered: u64,
-    last_receipt: u64,
+    covered_up_to_seq: u64,
+    last_receipt_seq: u64,
     /// The latest operator command of each kind for each subject. Compaction copies commands into the new journal file,
     /// and this is used to recognise those duplicates.
     last_orders: BTreeMap<(OrderKind, Option<String>), Vec<u8>>,
@@ -64,8 +64,9 @@ pub(crate) struct HistoryReader {
 }
 
 impl HistoryReader {
+    /// Opens the live journal at `path`, syncs it to disk, and lists the archived files that precede it.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        let journal = files::open_plain(path)?;
+        let journal = files::open_no_follow(path)?;
         let synced = RecordReader::new(&journal).flatten().last().map_or(0, |record| record.seq);
         match journal.sync_data() {
             // Ignore this error: read-only media have nothing to sync.
@@ -83,12 +84,12 @@ impl HistoryReader {
         Ok(Self {
             journal_path: path.to_owned(),
             journal: Some(journal),
-            synced,
+            last_synced_seq: synced,
             segments: segments.into(),
             current: None,
-            ready,
-            covered: 0,
-            last_receipt: 0,
+            pending_events: ready,
+            covered_up_to_seq: 0,
+            last_receipt_seq: 0,
             last_orders: BTreeMap::new(),
             open_intents: BTreeMap::new(),
         })
@@ -96,7 +97,7 @@ impl HistoryReader {
 
     /// The actions that have started but have no outcome yet. The list is complete only after the iterator is
     /// exhausted.
-    pub(crate) fn unfinished(&self) -> impl Iterator<Item = HistoryEntry> {
+    pub(crate) fn unfinished_actions(&self) -> impl Iterator<Item = HistoryEntry> {
         self.open_intents.values().map(|(intent, envelope)| history_entry(intent, envelope, None))
     }
 
@@ -104,7 +105,7 @@ impl HistoryReader {
     fn advance(&mut self) -> Option<()> {
         let Some((mut reader, segment)) = self.current.take() else { return self.open_next() };
         match reader.next() {
-            Some(Ok(stored)) if segment.is_none() && stored.seq > self.synced => {}
+            Some(Ok(stored)) if segment.is_none() && stored.seq > self.last_synced_seq => {}
             Some(Ok(stored)) => {
                 if let Err(error) = self.process_record(&stored) {
                     self.report_unreadable(segment.as_ref(), format!("cannot decode record {}: {error}", stored.seq));
@@ -118,7 +119,8 @@ impl HistoryReader {
                 if let Some(segment) = segment
                     && !segment.ends_at(reader.head())
                 {
-                    let why = format!("truncated or altered: ends at record {} of {}", reader.head().seq, segment.last);
+                    let why =
+                        format!("truncated or altered: ends at record {} of {}", reader.head().seq, segment.last_seq);
                     self.report_unreadable(Some(&segment), why);
                 }
             }
@@ -129,7 +131,7 @@ impl HistoryReader {
     /// Opens the next archive segment, or the live journal after the last one. Returns `None` once all were opened.
     fn open_next(&mut self) -> Option<()> {
         match self.segments.pop_front() {
-            Some(segment) => match files::open_plain(&segment.path) {
+            Some(segment) => match files::open_no_follow(&segment.path) {
                 Ok(file) => self.current = Some((RecordReader::new(file), Some(segment))),
                 Err(error) => self.report_unreadable(Some(&segment), error.to_string()),
             },
@@ -138,22 +140,26 @@ impl HistoryReader {
         Some(())
     }
 
+    /// Queues an event about an unreadable archive `segment`, or the live journal if that is `None`. The segment's
+    /// records are then not reported as missing too.
     fn report_unreadable(&mut self, segment: Option<&Segment>, why: String) {
         let path = match segment {
             Some(segment) => {
-                self.covered = self.covered.max(segment.last);
+                self.covered_up_to_seq = self.covered_up_to_seq.max(segment.last_seq);
                 segment.path.clone()
             }
             None => self.journal_path.clone(),
         };
-        self.ready.push_back(HistoryEvent::Unreadable { path, why });
+        self.pending_events.push_back(HistoryEvent::Unreadable { path, why });
     }
 
+    /// Queues the events for one journal record: any gap before it, and the finished action or operator command in it.
     fn process_record(&mut self, stored: &StoredRecord) -> Result<(), DecodeError> {
-        if stored.seq.saturating_sub(self.covered) > 1 {
-            self.ready.push_back(HistoryEvent::Missing { first: self.covered + 1, last: stored.seq - 1 });
+        if stored.seq.saturating_sub(self.covered_up_to_seq) > 1 {
+            self.pending_events
+                .push_back(HistoryEvent::Missing { first: self.covered_up_to_seq + 1, last: stored.seq - 1 });
         }
-        self.covered = self.covered.max(stored.seq);
+        self.covered_up_to_seq = self.covered_up_to_seq.max(stored.seq);
 
         match Proto.decode(&stored.encoded)? {
             Record::Receipt(envelope) => self.process_receipt(Proto.decode(&envelope.payload)?, envelope),
@@ -162,7 +168,7 @@ impl HistoryReader {
                     let previous = self.last_orders.insert((entry.kind, entry.subject.clone()), stored.encoded.clone());
                     let is_duplicate = stored.carried && previous.as_ref() == Some(&stored.encoded);
                     if !is_duplicate {
-                        self.ready.push_back(HistoryEvent::Order(entry));
+                        self.pending_events.push_back(HistoryEvent::Order(entry));
                     }
                 }
             }
@@ -170,17 +176,18 @@ impl HistoryReader {
         Ok(())
     }
 
+    /// Keeps the start receipt (INTENT) of an action until its result arrives, and then queues the action as one event.
     fn process_receipt(&mut self, receipt: Receipt, envelope: Envelope) {
         // Skip a receipt that was already seen. Compaction copies the newest receipts into the next file.
-        if receipt.seq <= self.last_receipt {
+        if receipt.seq <= self.last_receipt_seq {
             return;
         }
-        self.last_receipt = receipt.seq;
+        self.last_receipt_seq = receipt.seq;
         if receipt.kind == ReceiptKind::Intent {
             self.open_intents.insert(receipt.seq, (receipt, envelope));
         } else {
             let intent = receipt.intent.and_then(|seq| self.open_intents.remove(&seq));
-            self.ready.push_back(HistoryEvent::Action(history_entry(&receipt, &envelope, intent.as_ref())));
+            self.pending_events.push_back(HistoryEvent::Action(history_entry(&receipt, &envelope, intent.as_ref())));
         }
     }
 }
@@ -189,9 +196,9 @@ impl Iterator for HistoryReader {
     type Item = HistoryEvent;
 
     fn next(&mut self) -> Option<HistoryEvent> {
-        while self.ready.is_empty() {
+        while self.pending_events.is_empty() {
             self.advance()?;
         }
-        self.ready.pop_front()
+        self.pending_events.pop_front()
     }
 }

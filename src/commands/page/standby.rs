@@ -43,12 +43,12 @@ impl SecretVersion {
     }
 }
 
-/// Checks the warden once per `interval` and sends its heartbeats, until there is more to do. `loaded` is the version
-/// of the secret with which the unit started.
+/// Checks the warden once per `interval` and sends its heartbeats, until there is more to do. `secret_at_start` is the
+/// version of the heartbeat's secret URL with which the unit started.
 pub(super) async fn run(
     paths: &Paths,
     interval: Duration,
-    loaded: Option<SecretVersion>,
+    secret_at_start: Option<SecretVersion>,
     needs_new_run: impl Fn() -> bool,
 ) {
     let checks = async {
@@ -59,7 +59,7 @@ pub(super) async fn run(
 
     tokio::select! {
         () = checks => {}
-        _ = send_heartbeats(paths, loaded) => {}
+        _ = send_heartbeats(paths, secret_at_start) => {}
     }
 }
 
@@ -73,7 +73,7 @@ async fn can_stay_on_standby(paths: &Paths) -> bool {
 
 /// Sends a heartbeat whenever the warden asks for one. Returns when the warden exits, or when a heartbeat has failed or
 /// needs a newer secret.
-async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option<()> {
+async fn send_heartbeats(paths: &Paths, secret_at_start: Option<SecretVersion>) -> Option<()> {
     let mut warden = BufReader::new(UnixStream::connect(heartbeat::socket_path(paths)).await.ok()?);
     loop {
         socket::read_line::<(), _>(&mut warden).await.ok()??;
@@ -81,7 +81,7 @@ async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option
         let settings = zeta_bft_config::load(paths).ok()?;
         let is_secret =
             matches!(settings.page.addresses.get(&Destination::Heartbeat), Some(DestinationAddress::Secret { .. }));
-        if is_secret && (loaded.is_none() || loaded != SecretVersion::read(paths)) {
+        if is_secret && (secret_at_start.is_none() || secret_at_start != SecretVersion::read(paths)) {
             return None;
         }
 

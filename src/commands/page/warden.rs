@@ -59,7 +59,9 @@ fn configuration_stamp(paths: &Paths) -> u64 {
     files::metadata_hash(config_watch::input_files(paths))
 }
 
-async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, stamp: u64) {
+/// Does one period's work: checks the warden, reads the error lines of crashed units, and sends the digest if it is
+/// due. If all is well, then stays on standby until the configuration changes or there is more to do.
+async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, stamp_at_start: u64) {
     let mut watch = WardenWatch::load(
         &settings.paths,
         Arc::clone(&settings.policy),
@@ -79,55 +81,62 @@ async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, st
 
     // Go on standby only if the unit's drop-in, which also sets the watchdog, is installed. Without it, systemd waits
     // for this process to exit.
-    if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
+    if watch.has_nothing_pending() && sd_notify::watchdog_enabled().is_some() {
         // A new run sends the digest, because it has the current time of day, destinations and secrets.
-        let needs_new_run = || digests.is_due(&settings.page) || configuration_stamp(&settings.paths) != stamp;
+        let needs_new_run = || digests.is_due(&settings.page) || configuration_stamp(&settings.paths) != stamp_at_start;
         standby::run(&settings.paths, watch.check_interval(), secret, needs_new_run).await;
     }
 }
 
+/// Checks the warden at each check interval until [`PERIOD`] is over, and lets `watch` page about the results.
 async fn check_for_one_period(settings: &Settings, watch: &mut WardenWatch, courier: &Courier) {
-    let end = clock::now() + PERIOD;
+    let period_end = clock::now() + PERIOD;
 
     loop {
         watch.update(&check_warden(&settings.paths).await, courier).await;
-        if clock::now() + watch.check_interval() >= end {
+        if clock::now() + watch.check_interval() >= period_end {
             return;
         }
         tokio::time::sleep(watch.check_interval()).await;
     }
 }
 
+/// Queries the warden, and asks systemd about its unit, to find out whether it works, was stopped or has failed.
 async fn check_warden(paths: &Paths) -> WardenCheck {
     let answer = tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(paths)).await;
 
     // If systemd does not answer, the properties are empty, so a silent warden does not count as stopped on purpose.
     let shown = systemctl::show(&[WARDEN_UNIT, TARGET_UNIT], PROPERTIES, SYSTEMD_LIMIT).await;
     let mut units = shown.unwrap_or_default().by_unit();
-    let mut unit = |name| ShownUnit(units.remove(name).unwrap_or_default());
+    let mut unit = |name| SystemdUnitState(units.remove(name).unwrap_or_default());
 
     let uptime = Duration::from_nanos(clock::monotonic().as_nanos());
     classify_warden(matches!(answer, Ok(Some(_))), &unit(WARDEN_UNIT), &unit(TARGET_UNIT), uptime)
 }
 
 /// Decides whether the warden works, was stopped by the operator, or has failed. `answers` is whether it answered.
-fn classify_warden(answers: bool, warden: &ShownUnit, target: &ShownUnit, uptime: Duration) -> WardenCheck {
+fn classify_warden(
+    answers: bool,
+    warden: &SystemdUnitState,
+    target: &SystemdUnitState,
+    uptime: Duration,
+) -> WardenCheck {
     let age = uptime.saturating_sub(Duration::from_micros(warden.numeric_property("ActiveEnterTimestampMonotonic")));
     if answers {
         let has_crashed = warden.numeric_property("NRestarts") > 0;
         return WardenCheck::Answers { since_crash: has_crashed.then_some(age) };
     }
 
-    if warden.is_turned_off() || target.is_turned_off() || warden.was_stopped() {
+    if warden.is_disabled_or_frozen() || target.is_disabled_or_frozen() || warden.was_stopped_by_operator() {
         return WardenCheck::Stopped;
     }
     WardenCheck::Silent { how: warden.failure_text() }
 }
 
 /// A unit's properties, from `systemctl show`.
-struct ShownUnit(UnitPropertyMap);
+struct SystemdUnitState(UnitPropertyMap);
 
-impl ShownUnit {
+impl SystemdUnitState {
     fn property(&self, property: &str) -> &str {
         self.0.get(property).map_or("", String::as_str)
     }
@@ -136,7 +145,7 @@ impl ShownUnit {
         self.property(property).parse().unwrap_or(0)
     }
 
-    fn is_turned_off(&self) -> bool {
+    fn is_disabled_or_frozen(&self) -> bool {
         matches!(self.property("UnitFileState"), "disabled" | "masked" | "masked-runtime")
             || self.property("LoadState") == "masked"
             || self.property("FreezerState") == "frozen"
@@ -144,7 +153,7 @@ impl ShownUnit {
 
     /// Whether the operator stopped the unit. Once a unit with `Restart=always` has run, it stays down only after a
     /// stop, or when systemd refuses to start it again. A stop that times out leaves it failed.
-    fn was_stopped(&self) -> bool {
+    fn was_stopped_by_operator(&self) -> bool {
         let state = (self.property("ActiveState"), self.property("Result"));
         let stays_down = matches!(state, ("inactive", _) | ("failed", "timeout")) && self.property("Job").is_empty();
         let can_start = self.property("LoadState") == "loaded" && self.property("ConditionResult") == "yes";
@@ -152,19 +161,26 @@ impl ShownUnit {
         stays_down && can_start && has_run
     }
 
+    /// Says why the warden does not answer, as far as the state of its unit shows.
     fn failure_text(&self) -> String {
         let status = self.numeric_property("ExecMainStatus");
-        match (self.property("LoadState"), self.property("ActiveState"), self.property("Result")) {
-            ("", ..) => "it does not answer, and neither does systemd".to_owned(),
-            (state, ..) if state != "loaded" => format!("the load state of its unit is {state}"),
-            (_, "active", _) => "it runs, but does not answer".to_owned(),
-            _ if self.property("ConditionResult") == "no" => {
-                "systemd does not start it; check that /etc/zeta-bft/roster exists".to_owned()
-            }
-            (.., "success") => "it has not finished starting".to_owned(),
-            (.., "exit-code") if status > 0 => format!("it exited with status {status}"),
-            (.., "signal" | "core-dump") => format!("it was killed by signal {status}"),
-            (.., result) => format!("its unit failed with result {result}"),
+        match self.property("LoadState") {
+            "loaded" => {}
+            "" => return "it does not answer, and neither does systemd".to_owned(),
+            state => return format!("the load state of its unit is {state}"),
+        }
+        if self.property("ActiveState") == "active" {
+            return "it runs, but does not answer".to_owned();
+        }
+        if self.property("ConditionResult") == "no" {
+            return "systemd does not start it; check that /etc/zeta-bft/roster exists".to_owned();
+        }
+
+        match self.property("Result") {
+            "success" => "it has not finished starting".to_owned(),
+            "exit-code" if status > 0 => format!("it exited with status {status}"),
+            "signal" | "core-dump" => format!("it was killed by signal {status}"),
+            result => format!("its unit failed with result {result}"),
         }
     }
 }
@@ -174,16 +190,16 @@ mod tests {
     use super::*;
 
     /// Constructed properties: those of a stopped warden, with `changes`.
-    fn unit(changes: &str) -> ShownUnit {
+    fn unit(changes: &str) -> SystemdUnitState {
         let stopped = "LoadState=loaded UnitFileState=enabled ActiveState=inactive Result=success ConditionResult=yes \
                        InactiveExitTimestampMonotonic=5";
         let pairs = stopped.split(' ').chain(changes.split(' ')).filter_map(|pair| pair.split_once('='));
-        ShownUnit(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+        SystemdUnitState(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     #[test]
     fn a_silent_warden_is_excused_only_by_evidence_of_the_operators_intent() {
-        let is_excused = |warden: &ShownUnit, target| {
+        let is_excused = |warden: &SystemdUnitState, target| {
             classify_warden(false, warden, &unit(target), Duration::ZERO) == WardenCheck::Stopped
         };
 
@@ -211,6 +227,6 @@ mod tests {
         ] {
             assert!(!is_excused(&unit(fault), ""), "{fault}");
         }
-        assert!(!is_excused(&ShownUnit(UnitPropertyMap::new()), ""), "systemd does not answer");
+        assert!(!is_excused(&SystemdUnitState(UnitPropertyMap::new()), ""), "systemd does not answer");
     }
 }

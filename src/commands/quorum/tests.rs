@@ -119,7 +119,7 @@ fn a_subject_keeps_one_row_in_80_columns_with_the_widest_words() {
     view.subjects[1].pid = Some(4_194_304);
     view.subjects[1].verdicts = ["lior", "otto", "vera"].map(|name| verdict(name, "DOWN", Some("ENVIRONMENT"))).into();
 
-    let text = text::render(&NodeOverview { view, ..NodeOverview::default() }, None, Terminal::plain(80));
+    let text = text::render(&NodeOverview { view, ..NodeOverview::default() }, None, Terminal::without_colour(80));
     let wanted = "\
 SUBJECT             HEALTH   REPAIR             LIOR     OTTO     VERA
 lior                unknown  held               -        CRASH    -

@@ -1,6 +1,6 @@
 //! The text of `quorum`: whether a failure would be repaired, a row for each subject, and then the problems.
 
-use crate::commands::ask::plain;
+use crate::commands::ask::replace_controls;
 use crate::commands::status::fold;
 use crate::commands::terminal::Terminal;
 use std::collections::BTreeSet;
@@ -20,6 +20,8 @@ const COLUMN_TITLES: [&str; 5] = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"
 /// The index of the column PID. That column, and then BUDGET, is left out if this keeps each subject on one row.
 const FIRST_OPTIONAL: usize = 3;
 
+/// Renders the node's status and quorum, the table of subjects, the problems and the last repairs. `staffing` is the
+/// line about the guard posts, if there are any.
 pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: Terminal) -> String {
     let view = &overview.view;
     let vendors: BTreeSet<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
@@ -27,7 +29,7 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
 
     let mut head = format!(
         "{}{unverified}: {} of {} vendors can vote, {} must agree; {}\n",
-        terminal.paint_status_word(&plain(overview.status_text())),
+        terminal.paint_status_word(&replace_controls(overview.status_text())),
         view.vendors_live,
         vendors.len(),
         view.threshold,
@@ -36,11 +38,11 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
     head.extend(staffing.map(|staffing| format!("{staffing}\n")));
     head += &format!(
         "node {}, roster {}, f = {}, mode {}, warden instance {}\n\n",
-        plain(&view.node),
+        replace_controls(&view.node),
         view.roster_epoch,
         view.f,
-        plain(&view.mode),
-        plain(&view.warden_instance)
+        replace_controls(&view.mode),
+        replace_controls(&view.warden_instance)
     );
 
     let repair_line = |subject: &SubjectView| {
@@ -65,14 +67,17 @@ pub(super) fn render_without_warden(
     let mut text = terminal.wrap_lines(&format!(
         "{} (unverified): {}\n",
         terminal.paint_status_word("unknown"),
-        plain(&outage.text)
+        replace_controls(&outage.text)
     ));
-    text.extend(outage.error.iter().map(|error| terminal.field_line("Error", &plain(&format!("\"{error}\"")))));
-    text.extend(outage.next_step.iter().map(|step| terminal.field_line("Next step", &plain(step))));
+    text.extend(
+        outage.error.iter().map(|error| terminal.field_line("Error", &replace_controls(&format!("\"{error}\"")))),
+    );
+    text.extend(outage.next_step.iter().map(|step| terminal.field_line("Next step", &replace_controls(step))));
 
     text + &terminal.wrap_lines(&format!("\nThis view comes from {agent} alone:\n")) + &render_table(view, terminal)
 }
 
+/// One line for each of the node's problems, with those of a missing agent merged, and then a pointer to `status`.
 fn note_lines(overview: &NodeOverview) -> Vec<String> {
     let view = &overview.view;
     // A view that comes from an agent has notes, but no list of problems.
@@ -87,7 +92,7 @@ fn note_lines(overview: &NodeOverview) -> Vec<String> {
 }
 
 fn render_paragraph(lines: &[String], terminal: Terminal) -> String {
-    let text: String = lines.iter().map(|line| terminal.wrap_lines(&plain(line)) + "\n").collect();
+    let text: String = lines.iter().map(|line| terminal.wrap_lines(&replace_controls(line)) + "\n").collect();
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
@@ -97,19 +102,29 @@ fn repairability_text(overview: &NodeOverview) -> String {
     let has = |kinds: &[ProblemKind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
     let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
     let lacks_quorum = view.vendors_live < view.threshold;
-    match view.spare_votes() {
-        _ if lacks_quorum || is_all_held || has(&[ProblemKind::Journal, ProblemKind::ExecutorDown]) => {
-            "nothing can be repaired".to_owned()
-        }
-        n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
-        _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
-        _ if view.mode == Mode::Observe => "observe mode repairs nothing".to_owned(),
-        _ if has(&[ProblemKind::Budget, ProblemKind::Hold])
-            || view.subjects.iter().any(|subject| subject.held_by.is_some()) =>
-        {
-            "repairs of some subjects are paused".to_owned()
-        }
-        _ if has(&[ProblemKind::Freeze]) => "only a crash can be repaired".to_owned(),
+    let spare_votes = view.spare_votes();
+
+    if lacks_quorum || is_all_held || has(&[ProblemKind::Journal, ProblemKind::ExecutorDown]) {
+        return "nothing can be repaired".to_owned();
+    }
+    if spare_votes < 0 {
+        return format!("some subjects cannot be repaired: {}", votes_missing(spare_votes));
+    }
+    if !view.verified {
+        return "only the warden can tell whether a failure would be repaired".to_owned();
+    }
+    if view.mode == Mode::Observe {
+        return "observe mode repairs nothing".to_owned();
+    }
+    let is_any_subject_held = view.subjects.iter().any(|subject| subject.held_by.is_some());
+    if is_any_subject_held || has(&[ProblemKind::Budget, ProblemKind::Hold]) {
+        return "repairs of some subjects are paused".to_owned();
+    }
+    if has(&[ProblemKind::Freeze]) {
+        return "only a crash can be repaired".to_owned();
+    }
+
+    match spare_votes {
         0 if view.margin < 0 => "all but the agents can be repaired, using every remaining vote".to_owned(),
         0 => "a failure can be repaired, using every remaining vote".to_owned(),
         1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
@@ -124,6 +139,7 @@ fn render_table(view: &QuorumView, terminal: Terminal) -> String {
     let mut rows: Vec<Vec<_>> = vec![COLUMN_TITLES.map(str::to_owned).into_iter().chain(agents).collect()];
     rows.extend(view.subjects.iter().take(MAX_ATTESTATIONS).map(|subject| subject_row(view, subject, &personas)));
 
+    // Leave out as few of the optional columns as make the table fit. If it never fits, split it.
     let without_columns_until =
         |end: usize| Vec::from_iter(rows.iter().map(|row| [&row[..FIRST_OPTIONAL], &row[end..]].concat()));
     match (FIRST_OPTIONAL..=COLUMN_TITLES.len()).map(without_columns_until).find(|rows| terminal.fits_table(rows)) {
@@ -134,9 +150,10 @@ fn render_table(view: &QuorumView, terminal: Terminal) -> String {
 
 /// Sanitises a cell and cuts it to 100 characters, more than any valid name has.
 fn safe_cell(text: &str) -> String {
-    plain(text).chars().take(100).collect()
+    replace_controls(text).chars().take(100).collect()
 }
 
+/// A subject's cells in the table: those of [`COLUMN_TITLES`], and then the verdict of each of the `personas`' agents.
 fn subject_row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
     let verdict_text = |persona: &str| {
         // The last verdict of an agent that has gone says nothing about the present.
@@ -173,7 +190,7 @@ pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
         ));
     }
     lines.extend(last_repair_line(subject, &RepairResults::default()));
-    lines.iter().map(|line| plain(line)).collect()
+    lines.iter().map(|line| replace_controls(line)).collect()
 }
 
 fn last_repair_line(subject: &SubjectView, results: &RepairResults) -> Option<String> {

@@ -1,7 +1,7 @@
 //! Lists the runbooks, and says why each does or does not run now.
 
 use super::WardenSnapshot;
-use crate::commands::ask::{self, json_line, plain};
+use crate::commands::ask::{self, json_line, replace_controls};
 use crate::commands::error::Failure;
 use crate::commands::terminal::{Terminal, Tone};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::runbook::status::RunbookStatus;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::runbooks::progress;
 
@@ -76,16 +76,18 @@ impl<'a> RunbookRow<'a> {
             RunbookState::Tried => terminal.paint(Tone::Warning, "tried"),
             RunbookState::NotLoaded => terminal.paint(Tone::Warning, "not loaded"),
         };
-        let mut text = terminal.wrap_lines(&format!("{} ({subject}, chosen by {chosen_by}): {state}\n", plain(name)));
-        text += &terminal.field_line("Does", &plain(self.description));
-        text += &terminal.field_line("Now", &plain(&self.why));
+        let mut text =
+            terminal.wrap_lines(&format!("{} ({subject}, chosen by {chosen_by}): {state}\n", replace_controls(name)));
+        text += &terminal.field_line("Does", &replace_controls(self.description));
+        text += &terminal.field_line("Now", &replace_controls(&self.why));
         if self.can_undo {
-            text += &terminal.field_line("Undo", &plain(&format!("`zeta-bft runbooks undo {name}`")));
+            text += &terminal.field_line("Undo", &replace_controls(&format!("`zeta-bft runbooks undo {name}`")));
         }
         text
     }
 }
 
+/// Prints each runbook that the warden has loaded, with its state, and then those that are only configured so far.
 pub(super) fn print(node: &WardenSnapshot<'_>, json: bool) -> Result<(), Failure> {
     let configured = zeta_bft_config::load(node.paths).map(|settings| settings.runbooks).unwrap_or_default();
 
@@ -110,7 +112,7 @@ pub(super) fn print(node: &WardenSnapshot<'_>, json: bool) -> Result<(), Failure
     let text = if json {
         json_line(&serde_json::json!({ "runbooks": rows }))?
     } else if rows.is_empty() {
-        let setting = platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME");
+        let setting = current_platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME");
         format!("no runbooks are configured; add {setting}\n")
     } else {
         rows.iter().map(|row| row.render(Terminal::stdout())).collect::<Vec<_>>().join("\n")
@@ -136,18 +138,21 @@ fn assess(node: &WardenSnapshot<'_>, current: &RunbookStatus, as_root: bool) -> 
         return (RunbookState::Planned, format!("it is due {}", progress::due_in_text(left)));
     }
 
-    let shown = view.subjects.iter().find(|shown| shown.name == subject.as_str());
-    let is_healthy = shown.is_some_and(|shown| health::assess(view, shown).health == Health::Ok);
+    let subject_view = view.subjects.iter().find(|listed| listed.name == subject.as_str());
+    let is_healthy = subject_view.is_some_and(|listed| health::assess(view, listed).health == Health::Ok);
+    if is_healthy && current.runbook.preventive {
+        return (RunbookState::Idle, "no quorum finds its precondition true".to_owned());
+    }
+    if is_healthy {
+        return (RunbookState::Idle, format!("{subject} is healthy. Agents check only during a fault"));
+    }
+
     let is_checked = status.calls.iter().any(|call| call.subject == *subject && call.open);
     let sandbox = ". Agents check in a sandbox: if the check needs more access, set check_as_root = true";
     let hint = if as_root { "" } else { sandbox };
 
     match current.precondition {
-        _ if is_healthy && current.runbook.preventive => {
-            (RunbookState::Idle, "no quorum finds its precondition true".to_owned())
-        }
-        _ if is_healthy => (RunbookState::Idle, format!("{subject} is healthy. Agents check only during a fault")),
-        Some(false) if shown.is_some_and(|shown| shown.kind == KindName::K3s) => {
+        Some(false) if subject_view.is_some_and(|listed| listed.kind == KindName::K3s) => {
             (RunbookState::DoesNotApply, format!("its precondition is false, or it cannot fix this fault{hint}"))
         }
         Some(false) => (RunbookState::DoesNotApply, format!("its precondition is false{hint}")),

@@ -1,8 +1,8 @@
 //! Sends the operator's order to run or undo a runbook, and waits for its receipt.
 
-use super::WardenSnapshot;
+use super::{OrderAction, WardenSnapshot};
 use crate::commands::ask::{
-    Silence, ask_history, ask_view, call_operator_socket, plain, print, read_all, with_timeout,
+    Silence, ask_history, ask_view, call_warden_as_operator, print, read_all, replace_controls, with_timeout,
 };
 use crate::commands::error::Failure;
 use crate::commands::names::NameResolver;
@@ -12,13 +12,13 @@ use zeta_bft_core::protocol::runbook::{Runbook, to_json};
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
-use zeta_bft_host::trusted_command::trusted_part;
+use zeta_bft_host::trusted_command::arguments_to_check;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_runbooks::command;
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -40,15 +40,15 @@ pub(super) struct Args {
     reason: String,
 }
 
-/// Orders the warden to run the runbook that `args` names, or with `undo` to undo it, and reports the outcome.
-pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, undo: bool) -> Result<(), Failure> {
+/// Orders the warden to run or undo the runbook that `args` names, and reports the outcome.
+pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, action: OrderAction) -> Result<(), Failure> {
     let settings = zeta_bft_config::load(node.paths).map_err(crate::commands::config_failure)?;
     let loaded = node.status.runbooks.iter().map(|entry| &entry.runbook);
     let known: Vec<_> = loaded.chain(settings.runbooks.iter().map(|entry| &entry.runbook)).collect();
     if known.is_empty() {
         return Err(Failure::new("no runbooks are configured").hint(format!(
             "add {}",
-            platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME")
+            current_platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME")
         )));
     }
 
@@ -58,6 +58,7 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, undo: bool
         return Err(Failure::new("the configuration has changed since the warden started").hint("run `zeta-bft apply`"));
     };
 
+    let undo = action == OrderAction::Undo;
     let request = OrderRequest { runbook: name, undo, dry_run: args.dry_run, reason: args.reason.clone() };
     if args.dry_run {
         return dry_run(node.paths, configured, request).await;
@@ -68,7 +69,7 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, undo: bool
 
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
 async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
-    let sent = call_operator_socket(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
+    let sent = call_warden_as_operator(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 
@@ -76,15 +77,15 @@ async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failu
 async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
     let Runbook { name, subject, description, undo, .. } = &configured.runbook;
     let terminal = Terminal::stdout();
-    let field = |label, text: &str| print(&terminal.field_line(label, &plain(text)));
+    let field = |label, text: &str| print(&terminal.field_line(label, &replace_controls(text)));
     print(&terminal.wrap_lines(&format!("{name} ({subject}): {description}\n")))?;
 
-    let mut holds = Ok(true);
+    let mut precondition = Ok(true);
     if !request.undo {
         field("Check", &to_json(&configured.check))?;
         let checked = check_precondition(paths, configured).await;
-        holds = checked.as_ref().map(|exit| exit.code == 0).map_err(String::clone);
-        let result = match &holds {
+        precondition = checked.as_ref().map(|exit| exit.code == 0).map_err(String::clone);
+        let result = match &precondition {
             Ok(holds) => holds.to_string(),
             Err(why) => format!("unknown: {why}"),
         };
@@ -101,7 +102,7 @@ async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequ
     }
 
     submit_order(paths, request).await?;
-    match holds {
+    match precondition {
         Ok(true) => print("dry run: the order would be accepted; nothing was changed\n"),
         Ok(false) => Err(Failure::new(format!("runbook {name} would not run: its precondition is false"))),
         Err(_) => Err(Failure::new(format!("the precondition of runbook {name} could not be checked"))),
@@ -117,7 +118,7 @@ async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Resu
     }
 
     let unit = if on_node { configured.persona_unit.as_deref() } else { None };
-    let trusted = on_node.then_some(trusted_part(&configured.check));
+    let trusted = on_node.then_some(arguments_to_check(&configured.check));
     match command::run_with_unit_path(unit, &configured.check, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(zeta_bft_untrusted::safe_line(&exit.to_string())),
@@ -171,7 +172,7 @@ async fn find_receipt(
 /// Prints the order's outcome and what happens next. Fails unless its command succeeded.
 fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failure> {
     let Runbook { name, subject, .. } = runbook;
-    let line = plain(&record.line());
+    let line = replace_controls(&record.line());
     let next = match (record.receipt.outcome, record.event) {
         (Some(ActionOutcome::Ok), RunbookEventKind::Undo) => {
             format!("It will not start by itself until you run `zeta-bft runbooks run {name}`.")

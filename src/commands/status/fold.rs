@@ -15,17 +15,17 @@ pub(in crate::commands) fn merge_missing_agents(listed: &[Problem], view: &Quoru
     let mut shown = listed.to_vec();
     for agent in view.personas.iter().filter(is_only_missing) {
         let name = format!("{}/agent", agent.persona);
-        let is_silence =
+        let is_missing_vote =
             |problem: &Problem| problem.kind == ProblemKind::Agent && problem.key.as_ref() == Some(&agent.persona);
-        let Some(silence) = take_first(&mut shown, is_silence) else { continue };
+        let Some(missing_vote) = take_first(&mut shown, is_missing_vote) else { continue };
 
-        let unit =
+        let unit_problem =
             take_first(&mut shown, |problem| problem.kind.is_health() && problem.subject.as_ref() == Some(&name));
-        let mut merged = match unit {
-            Some(unit) if unit.kind != ProblemKind::Unknown => {
-                Problem { severity: unit.severity.max(silence.severity), ..unit }
+        let mut merged = match unit_problem {
+            Some(problem) if problem.kind != ProblemKind::Unknown => {
+                Problem { severity: problem.severity.max(missing_vote.severity), ..problem }
             }
-            _ => silence,
+            _ => missing_vote,
         };
         if let Some(effect) =
             take_first(&mut shown, |problem| is_sole_cause && problem.kind == ProblemKind::TooFewVotes)

@@ -28,8 +28,8 @@ pub(super) async fn with_details(paths: &Paths, overview: &NodeOverview) -> Vec<
     let mut detailed = Vec::new();
     for problems in overview.problems.chunks(REPORTS_AT_ONCE) {
         let tasks: Vec<_> = problems.iter().map(details).map(tokio::spawn).collect();
-        for (task, plain) in tasks.into_iter().zip(problems) {
-            detailed.push(task.await.unwrap_or_else(|_| plain.clone()));
+        for (task, original) in tasks.into_iter().zip(problems) {
+            detailed.push(task.await.unwrap_or_else(|_| original.clone()));
         }
     }
     detailed
@@ -41,7 +41,7 @@ async fn add_details(paths: Paths, overview: Arc<NodeOverview>, problem: Problem
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
 
     match (problem.kind, subject) {
-        (_, Some(subject)) if problem.takes_details() => {
+        (_, Some(subject)) if problem.can_use_subject_details() => {
             let report = SubjectReport::collect(
                 ReportAudience::Operator,
                 &paths,
@@ -70,7 +70,8 @@ pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
     // Count every agent's last verdict, live or not. While the warden is down, the view does not mark the other agents
     // as live, but their verdicts are still the best evidence.
     let problem = |subject: &SubjectView| {
-        let found = health::tally_verdicts(subject, 1, |_| true);
+        let threshold = 1;
+        let found = health::tally_verdicts(subject, threshold, |_| true);
         let kind = match found.health {
             Health::Ok | Health::Unknown => return None,
             Health::Failing => ProblemKind::Failing,
@@ -88,23 +89,24 @@ pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
 /// configuration, if any.
 pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
     let silence = ask_view(paths).await.err();
+    if let Some(Silence::NoConnection(UnixConnectError::Refused { source, .. })) = &silence
+        && source.kind() == std::io::ErrorKind::PermissionDenied
+    {
+        let text = format!("this user may not connect to {}", paths.inspect_socket().display());
+        let next_step = "Run this as root, or as the user that started `zeta-bft up`.";
+        return Problem::new(ProblemKind::NoAccess, Severity::Warning, text, next_step);
+    }
+    if paths.node_toml().try_exists().is_ok_and(|exists| !exists) {
+        let text = format!("zeta-bft is not set up: {} does not exist", paths.node_toml().display());
+        let next_step = "Try it with `zeta-bft up`, or set up a node with `zeta-bft init`.";
+        return Problem::new(ProblemKind::NotSetUp, Severity::Warning, text, next_step);
+    }
+
     let absence = match (&silence, paths.dir()) {
-        (Some(Silence::NoConnection(UnixConnectError::Refused { source, .. })), _)
-            if source.kind() == std::io::ErrorKind::PermissionDenied =>
-        {
-            let text = format!("this user may not connect to {}", paths.inspect_socket().display());
-            let next_step = "Run this as root, or as the user that started `zeta-bft up`.";
-            return Problem::new(ProblemKind::NoAccess, Severity::Warning, text, next_step);
-        }
-        _ if paths.node_toml().try_exists().is_ok_and(|exists| !exists) => {
-            let text = format!("zeta-bft is not set up: {} does not exist", paths.node_toml().display());
-            let next_step = "Try it with `zeta-bft up`, or set up a node with `zeta-bft init`.";
-            return Problem::new(ProblemKind::NotSetUp, Severity::Warning, text, next_step);
-        }
         (Some(Silence::NoConnection(_)), Some(_)) => WardenAbsence::NotRunning { start_step: None },
-        (Some(Silence::NoConnection(_)), None) => {
-            WardenAbsence::NotRunning { start_step: Some(StartAdvice::load(paths, PATIENCE).await.for_warden()) }
-        }
+        (Some(Silence::NoConnection(_)), None) => WardenAbsence::NotRunning {
+            start_step: Some(StartAdvice::load(paths, PATIENCE).await.for_stopped_warden()),
+        },
         _ => WardenAbsence::NoAnswer,
     };
 
@@ -127,11 +129,16 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
     held.map(problem).collect()
 }
 
-/// Converts the fleet's `troubles` to problems, omitting those that `listed` already reports.
-pub(super) fn from_fleet_troubles(troubles: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
+/// Converts the fleet's problems to those of `status`, omitting those that `listed` already reports.
+pub(super) fn from_fleet_problems(fleet_problems: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
-    let to_problem = |trouble: FleetProblem| {
-        Problem::new(ProblemKind::Fleet, Severity::Notice, trouble.text, trouble.next_step).with_start(trouble.since_ms)
+    let to_problem = |fleet_problem: FleetProblem| {
+        Problem::new(ProblemKind::Fleet, Severity::Notice, fleet_problem.text, fleet_problem.next_step)
+            .with_start(fleet_problem.since_ms)
     };
-    troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed)).map(to_problem).collect()
+    fleet_problems
+        .into_iter()
+        .filter(|fleet_problem| !fleet_problem.warden_problem_kind.is_some_and(is_listed))
+        .map(to_problem)
+        .collect()
 }

@@ -11,7 +11,7 @@ use zeta_bft_journal::reader::RecordReader;
 /// When the hold on `subject` (`None` for all subjects) was placed. Returns `None` if the journal cannot be read, which
 /// on an installed node needs root.
 pub(super) fn hold_start_ms(paths: &Paths, subject: Option<&str>) -> Option<u64> {
-    let records = RecordReader::new(files::open_plain(&paths.journal()).ok()?).map_while(Result::ok);
+    let records = RecordReader::new(files::open_no_follow(&paths.journal()).ok()?).map_while(Result::ok);
     let placed = records.filter_map(|stored| match Proto.decode(&stored.encoded) {
         Ok(Record::Operator { order: OperatorOrder::Hold { subject: held, .. }, wall, .. })
             if held.as_ref().map(SubjectName::as_str) == subject =>

@@ -1,6 +1,6 @@
 //! Checks single statements against the trusted rosters, and reports each result as one line.
 
-use crate::commands::ask::plain;
+use crate::commands::ask::replace_controls;
 use std::fmt::Display;
 use zeta_bft_core::protocol::certificate::{CheckedReceipt, check_receipt};
 use zeta_bft_core::protocol::record::CompactedHead;
@@ -22,22 +22,22 @@ pub(super) struct StatementChecker<'a> {
     pub(super) faults: usize,
     /// The number of verification errors in the current file, including those not printed because of
     /// [`MAX_LISTED_FAULTS`].
-    found: usize,
+    faults_in_file: usize,
     /// The number of empty files.
-    pub(super) empty: usize,
+    pub(super) empty_files: usize,
 }
 
 impl<'a> StatementChecker<'a> {
     pub(super) fn new(roster: Roster, output: &'a mut dyn FnMut(String)) -> Self {
-        Self { rosters: vec![roster], output, faults: 0, found: 0, empty: 0 }
+        Self { rosters: vec![roster], output, faults: 0, faults_in_file: 0, empty_files: 0 }
     }
 
-    /// Adds earlier rosters to the trusted set by following each roster's `previous` digest. `kept` finds a roster by
-    /// epoch and digest.
-    pub(super) fn trust_ancestors(&mut self, kept: impl Fn(u64, Digest) -> Option<Roster>) {
+    /// Adds earlier rosters to the trusted set by following each roster's `previous` digest. `find_roster` looks one up
+    /// by epoch and digest.
+    pub(super) fn trust_ancestors(&mut self, find_roster: impl Fn(u64, Digest) -> Option<Roster>) {
         while let Some(oldest) = self.rosters.last()
             && let previous = oldest.statement().previous
-            && let Some(earlier) = oldest.epoch().checked_sub(1).and_then(|epoch| kept(epoch, previous))
+            && let Some(earlier) = oldest.epoch().checked_sub(1).and_then(|epoch| find_roster(epoch, previous))
             && earlier.digest() == previous
         {
             self.rosters.push(earlier);
@@ -53,16 +53,17 @@ impl<'a> StatementChecker<'a> {
     }
 
     pub(super) fn report_note(&mut self, what: impl Display, text: impl Display) {
-        (self.output)(plain(&format!("{what}: {text}")));
+        (self.output)(replace_controls(&format!("{what}: {text}")));
     }
 
     pub(super) fn report_ok(&mut self, what: impl Display) {
         self.report_note(what, "ok");
     }
 
+    /// Reports a failed check. After [`MAX_LISTED_FAULTS`] in one file, further faults are only counted.
     pub(super) fn report_fault(&mut self, what: impl Display, why: impl Display) {
-        self.found += 1;
-        if self.found <= MAX_LISTED_FAULTS {
+        self.faults_in_file += 1;
+        if self.faults_in_file <= MAX_LISTED_FAULTS {
             self.faults += 1;
             self.report_note(what, format_args!("NOT OK: {why}"));
         }
@@ -71,7 +72,7 @@ impl<'a> StatementChecker<'a> {
     /// Finishes one file: reports how many of its faults were omitted because of `MAX_LISTED_FAULTS`, and resets the
     /// count for the next file.
     pub(super) fn end_file(&mut self, name: &str) {
-        let found = std::mem::take(&mut self.found);
+        let found = std::mem::take(&mut self.faults_in_file);
         if found > MAX_LISTED_FAULTS {
             self.report_fault(name, format!("{} further faults", found - MAX_LISTED_FAULTS));
         }
@@ -139,6 +140,8 @@ impl<'a> StatementChecker<'a> {
     }
 }
 
+/// One line about a verified receipt: its action or runbook event, and then either the vendors that voted for it or the
+/// start receipt that it completes.
 pub(super) fn describe_receipt(receipt: &CheckedReceipt) -> String {
     let seq = receipt.seq;
     let action = receipt.action;

@@ -2,7 +2,7 @@
 
 use super::checker::{StatementChecker, describe_receipt};
 use super::journal_file::JournalFile;
-use super::sequence::SlidingSequence;
+use super::sequence::RecentReceiptChecker;
 use crate::commands::history::order::OrderEntry;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub(super) fn verify(
     mut source: impl BufRead,
 ) -> io::Result<()> {
     let mut pending = BTreeMap::new();
-    let mut sequence = SlidingSequence::new();
+    let mut sequence = RecentReceiptChecker::new();
     let mut line = Vec::new();
 
     for number in 1_u64.. {
@@ -124,10 +124,12 @@ fn decode_receipt(checker: &mut StatementChecker<'_>, what: &str, text: &str) ->
     checker.verify_receipt(what, &envelope)
 }
 
+/// Checks that an exported receipt fits the ones before it, and that no journal contradicts it. An operator command is
+/// compared with its journal record.
 fn verify_item(
     checker: &mut StatementChecker<'_>,
     journals: &mut [JournalFile],
-    sequence: &mut SlidingSequence,
+    sequence: &mut RecentReceiptChecker,
     item: ExportItem,
 ) {
     let (receipt, paired) = match item {
@@ -155,9 +157,10 @@ fn verify_item(
     }
 }
 
+/// Compares an exported operator command, which is unsigned, with its record in the journal that contains it.
 fn verify_order(checker: &mut StatementChecker<'_>, journals: &mut [JournalFile], order: &OrderEntry) {
     let what = format!("operator command {}", order.seq);
-    let Some(journal) = journals.iter_mut().find(|journal| journal.contains(order.seq)) else {
+    let Some(journal) = journals.iter_mut().find(|journal| journal.contains_record(order.seq)) else {
         return checker.report_note(what, "unsigned, not checked: pass the journal that contains it");
     };
 

@@ -19,17 +19,17 @@ use zeta_bft_journal::{MAGIC, MAX_FILE};
 const MAX_STATEMENT: u64 = 1024 * 1024;
 
 /// An input file of `zeta-bft verify` other than a journal.
-struct Document {
+struct NonJournalInput {
     name: String,
-    start: Vec<u8>,
-    /// The unread remainder; `None` if `start` holds the whole file.
+    first_bytes: Vec<u8>,
+    /// The unread remainder; `None` if `first_bytes` holds the whole file.
     rest: Option<File>,
 }
 
 #[derive(Default)]
 pub(super) struct InputFiles {
     journals: Vec<JournalFile>,
-    documents: Vec<Document>,
+    documents: Vec<NonJournalInput>,
     /// Gaps in the history, each as directory name, first missing record and last missing record.
     gaps: Vec<(String, u64, u64)>,
 }
@@ -39,7 +39,7 @@ impl InputFiles {
         if bytes.starts_with(MAGIC) {
             self.journals.push(JournalFile::new(name, Box::new(Cursor::new(bytes)), None));
         } else {
-            self.documents.push(Document { name, start: bytes, rest: None });
+            self.documents.push(NonJournalInput { name, first_bytes: bytes, rest: None });
         }
     }
 
@@ -57,6 +57,7 @@ impl InputFiles {
         }
     }
 
+    /// Opens a file or pipe, and adds it as a journal if it begins like one, or else as another input.
     fn add_file(&mut self, path: &Path) -> io::Result<()> {
         let name = path.display().to_string();
         let file = files::open_regular_or_pipe(path)?;
@@ -64,7 +65,7 @@ impl InputFiles {
         let len = (&file).take(MAX_STATEMENT).read_to_end(&mut start)? as u64;
         if !start.starts_with(MAGIC) {
             let rest = if len == MAX_STATEMENT { Some(file) } else { None };
-            self.documents.push(Document { name, start, rest });
+            self.documents.push(NonJournalInput { name, first_bytes: start, rest });
         } else if file.metadata()?.is_file() {
             self.journals.push(JournalFile::new(name, Box::new(file), None));
         } else {
@@ -80,7 +81,7 @@ impl InputFiles {
 
     /// Adds the live journal at `path` and its archived files, and checks that they form one chain.
     fn add_with_archive(&mut self, checker: &mut StatementChecker<'_>, path: &Path) -> io::Result<()> {
-        let live = files::open_plain(path)?;
+        let live = files::open_no_follow(path)?;
         let archive = Archive::for_journal(path);
 
         let mut chain = Vec::new();
@@ -94,20 +95,20 @@ impl InputFiles {
         };
         for segment in segments {
             let name = segment.path.display().to_string();
-            match files::open_plain(&segment.path) {
+            match files::open_no_follow(&segment.path) {
                 Ok(file) => chain.push(JournalFile::new(name, Box::new(file), Some(segment))),
                 Err(error) => checker.report_fault(name, format!("cannot read: {error}")),
             }
         }
         chain.push(JournalFile::new(path.display().to_string(), Box::new(live), None));
 
-        if let Some(start) = chain[0].follows
+        if let Some(start) = chain[0].previous_head
             && start != JournalHead::default()
         {
             self.gaps.push((dir.to_string(), 1, start.seq));
         }
         for pair in chain.windows(2) {
-            if let Some(expected) = pair[1].follows
+            if let Some(expected) = pair[1].previous_head
                 && expected != pair[0].head
             {
                 let from = pair[0].head.seq;
@@ -123,15 +124,16 @@ impl InputFiles {
         Ok(())
     }
 
+    /// Verifies the journals, then the other inputs against them, and finally reports the gaps in the archive.
     pub(super) fn verify(self, checker: &mut StatementChecker<'_>) {
         let Self { mut journals, documents, gaps } = self;
         checker.trust_ancestors(|_, digest| journals.iter().find_map(|journal| journal.rosters.get(&digest)).cloned());
 
         let starts: Vec<_> =
-            journals.iter().filter_map(|journal| journal.follows).filter(|start| start.seq > 0).collect();
+            journals.iter().filter_map(|journal| journal.previous_head).filter(|start| start.seq > 0).collect();
         for journal in &mut journals {
             journal.verify(checker);
-            journal.continued |= starts.contains(&journal.head);
+            journal.is_continued |= starts.contains(&journal.head);
         }
         for document in documents {
             document.verify(checker, &mut journals);
@@ -142,12 +144,14 @@ impl InputFiles {
     }
 }
 
-impl Document {
+impl NonJournalInput {
+    /// Recognises the input as an export of the history, a signed statement or a proof of equivocation, and verifies
+    /// it.
     fn verify(self, checker: &mut StatementChecker<'_>, journals: &mut [JournalFile]) {
-        let Self { name, start, rest } = self;
+        let Self { name, first_bytes: start, rest } = self;
         match (start.trim_ascii().first(), rest) {
             (None, None) => {
-                checker.empty += 1;
+                checker.empty_files += 1;
                 checker.report_note(&name, "empty: there is nothing to verify");
             }
             (Some(b'{'), rest) => {
@@ -172,6 +176,8 @@ impl Document {
     }
 }
 
+/// Verifies one signed statement according to its kind, and reports the result. A receipt is also compared with the
+/// `journals`.
 fn verify_envelope(checker: &mut StatementChecker<'_>, journals: &mut [JournalFile], name: &str, envelope: &Envelope) {
     match envelope.domain {
         Domain::Receipt => {

@@ -1,7 +1,7 @@
 //! Verifies a journal file, and looks up records in it for comparison with other inputs.
 
 use super::checker::{StatementChecker, describe_receipt};
-use super::sequence::SlidingSequence;
+use super::sequence::RecentReceiptChecker;
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 use zeta_bft_core::protocol::certificate::CheckedReceipt;
@@ -21,16 +21,16 @@ pub(super) struct JournalFile {
     pub(super) name: String,
     reader: RecordReader<Box<dyn ReadSeek>>,
     /// The record just before this file's first record; `None` if the file has no records.
-    pub(super) follows: Option<JournalHead>,
+    pub(super) previous_head: Option<JournalHead>,
     pub(super) head: JournalHead,
     pub(super) rosters: BTreeMap<Digest, Roster>,
     /// The archive segment, if this file came from an archive directory.
     segment: Option<Segment>,
     /// Whether a later journal file continues this one. If not, a receipt numbered past this file's last record means
     /// that the journal was rolled back or is an older copy.
-    pub(super) continued: bool,
+    pub(super) is_continued: bool,
     /// The digests of the receipts that compaction copied into this file, keyed by their original sequence number.
-    carried: BTreeMap<u64, Digest>,
+    carried_receipts: BTreeMap<u64, Digest>,
 }
 
 impl JournalFile {
@@ -45,13 +45,22 @@ impl JournalFile {
         }
         let head = reader.head();
         let continued = segment.is_some();
-        Self { name, reader, follows, head, rosters, segment, continued, carried: BTreeMap::new() }
+        Self {
+            name,
+            reader,
+            previous_head: follows,
+            head,
+            rosters,
+            segment,
+            is_continued: continued,
+            carried_receipts: BTreeMap::new(),
+        }
     }
 
     /// Verifies every record, and then reports a summary of the file.
     pub(super) fn verify(&mut self, checker: &mut StatementChecker<'_>) {
         let faults_before = checker.faults;
-        let mut sequence = SlidingSequence::new();
+        let mut sequence = RecentReceiptChecker::new();
         let mut records = 0_u64;
         let mut receipts = 0_u64;
 
@@ -74,26 +83,31 @@ impl JournalFile {
                 Err(error) => checker.report_fault(describe_receipt(&receipt), error),
             }
             if stored.carried {
-                self.carried.insert(receipt.seq, receipt.envelope().digest());
+                self.carried_receipts.insert(receipt.seq, receipt.envelope().digest());
             }
         }
 
         checker.end_file(&self.name);
         self.head = self.reader.head();
         let what = format!("{}: {records} records, {receipts} receipts, up to record {}", self.name, self.head.seq);
-        match (read, &self.segment, self.reader.torn_bytes()) {
-            (Err(error), ..) => checker.report_fault(what, error),
-            (_, Some(segment), _) if !segment.ends_at(self.head) => {
-                checker.report_fault(what, format!("truncated or altered: it should end at record {}", segment.last));
-            }
-            _ if checker.faults > faults_before => checker.report_fault(what, "see above"),
-            (.., 0) => checker.report_ok(format!("{what}, chained without a gap")),
-            (.., torn) => checker.report_ok(format!("{what}, then {torn} bytes of a partly written record")),
+        let torn = self.reader.torn_bytes();
+        if let Err(error) = read {
+            checker.report_fault(what, error);
+        } else if let Some(segment) = &self.segment
+            && !segment.ends_at(self.head)
+        {
+            checker.report_fault(what, format!("truncated or altered: it should end at record {}", segment.last_seq));
+        } else if checker.faults > faults_before {
+            checker.report_fault(what, "see above");
+        } else if torn == 0 {
+            checker.report_ok(format!("{what}, chained without a gap"));
+        } else {
+            checker.report_ok(format!("{what}, then {torn} bytes of a partly written record"));
         }
     }
 
-    pub(super) fn contains(&self, seq: u64) -> bool {
-        self.follows.is_some_and(|follows| follows.seq < seq) && seq <= self.head.seq
+    pub(super) fn contains_record(&self, seq: u64) -> bool {
+        self.previous_head.is_some_and(|follows| follows.seq < seq) && seq <= self.head.seq
     }
 
     /// Looks up record `seq`. Lookups in ascending order need only one pass over the file.
@@ -109,17 +123,17 @@ impl JournalFile {
     pub(super) fn check_for_rollback(&mut self, checker: &mut StatementChecker<'_>, receipt: &CheckedReceipt) {
         let seq = receipt.seq;
         let digest = receipt.envelope().digest();
-        let differs = if self.contains(seq) {
+        let differs = if self.contains_record(seq) {
             !matches!(self.find_record(seq), Some(Record::Receipt(stored)) if stored.digest() == digest)
         } else {
-            self.carried.get(&seq).is_some_and(|carried| *carried != digest)
+            self.carried_receipts.get(&seq).is_some_and(|carried| *carried != digest)
         };
         if differs {
             checker.report_fault(
                 &self.name,
                 format!("record {seq} differs from signed receipt {seq}: the journal was rolled back"),
             );
-        } else if seq > self.head.seq && !self.continued {
+        } else if seq > self.head.seq && !self.is_continued {
             let last = self.head.seq;
             checker.report_fault(
                 &self.name,
@@ -130,7 +144,11 @@ impl JournalFile {
 }
 
 /// Checks one journal record and reports its faults. Returns the record's receipt, if it has a valid one.
-fn verify_record(checker: &mut StatementChecker<'_>, stored: &StoredRecord, first: bool) -> Option<CheckedReceipt> {
+fn verify_record(
+    checker: &mut StatementChecker<'_>,
+    stored: &StoredRecord,
+    is_first_in_file: bool,
+) -> Option<CheckedReceipt> {
     let what = format!("record {}", stored.seq);
     let position = (stored.seq, stored.previous);
     let record: Record = match Proto.decode(&stored.encoded) {
@@ -140,7 +158,7 @@ fn verify_record(checker: &mut StatementChecker<'_>, stored: &StoredRecord, firs
             return None;
         }
     };
-    if first && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
+    if is_first_in_file && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
         checker.report_fault(&what, "the journal starts with neither record 1 nor a signed compaction record");
     }
 
@@ -159,7 +177,7 @@ fn verify_record(checker: &mut StatementChecker<'_>, stored: &StoredRecord, firs
             checker.verify_proof(&format!("quarantine of {persona}"), &proof, Some(&persona))
         }
         Record::Head(envelope) => match checker.verify_compacted_head(&envelope) {
-            Ok(head) if first && (head.seq.wrapping_add(1), head.hash) == position => {
+            Ok(head) if is_first_in_file && (head.seq.wrapping_add(1), head.hash) == position => {
                 checker.report_ok(format!("compacted after record {}", head.seq));
             }
             Ok(_) => checker.report_fault(what, "the compaction record is in the wrong position"),

@@ -32,13 +32,13 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Warde
         default_limits: node.default_limits,
         has_fixed_repeats: node.has_fixed_repeats,
         isolation: node.isolation,
-        metrics: node.warden_metrics,
+        metrics_address: node.warden_metrics,
         fleet,
         k3s_directories,
         runbooks,
         diagnosis: node.diagnosis,
         routes: node.page.routes(),
         courier,
-        sources,
+        file_readers: sources,
     }
 }

@@ -14,7 +14,7 @@ pub struct Cast {
 
 impl Cast {
     pub fn find(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
-        Self { names: Current::resolve(settings.map(Settings::current).as_ref(), accounts).names }
+        Self { names: Current::look_up(settings.map(Settings::current).as_ref(), accounts).names }
     }
 
     pub fn of(settings: &Settings, accounts: &Accounts) -> Self {

@@ -112,7 +112,7 @@ impl Node {
             let header = Header { seq, observed_at: vote.header.observed_at, ..header };
             let copied = self.reseal(Vote { header, ..vote.clone() });
             self.history.delivered(scope, &copied);
-            self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::Submitted(copied));
+            self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::StatementSubmitted(copied));
         }
     }
 }

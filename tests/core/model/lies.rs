@@ -72,7 +72,7 @@ impl Node {
                 // Send the forged vote straight to the warden, so that the safety checker does not record it as the
                 // agent's latest vote.
                 let envelope = Envelope::seal(&vote, &key, &CODEC);
-                self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::Submitted(envelope));
+                self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::StatementSubmitted(envelope));
             }
         }
         Some(())

@@ -231,7 +231,7 @@ pub fn wrapper(name: &str) -> SubjectPolicy {
         exit_zero: ExitZero::Operator,
         ladder: rungs(&[Action::Restart, Action::ResetFailed]),
         budget: BudgetPolicy { capacity: 3, refill: 100_000 * S, per_day: 3 },
-        written: WrittenKeys::ALL,
+        written_keys: WrittenKeys::ALL,
     }
 }
 

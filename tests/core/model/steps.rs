@@ -69,13 +69,14 @@ impl Node {
     /// Notes the facts for which the alerter would page. Collecting them is slow, so few scopes do.
     fn note_published_facts(&mut self) {
         let facts = self.warden.facts();
-        let is_paused =
-            |wanted| facts.subjects.iter().any(|it| matches!(it.next, NextAction::Paused { by, .. } if by == wanted));
+        let is_paused = |wanted| {
+            facts.subjects.iter().any(|it| matches!(it.next_action, NextAction::Paused { by, .. } if by == wanted))
+        };
         let published = [
             (is_paused(HeldBy::Budget), "published spent budget"),
             (is_paused(HeldBy::Ladder), "published spent ladder"),
             (facts.is_mass_accused, "published mass accusation"),
-            (matches!(facts.journal, Some(JournalFault::Damaged(_))), "published damaged journal"),
+            (matches!(facts.journal_fault, Some(JournalFault::Damaged(_))), "published damaged journal"),
         ];
         published.into_iter().filter(|(holds, _)| *holds).for_each(|(_, fact)| self.fact(fact));
     }
@@ -121,12 +122,14 @@ impl Node {
                     }
                     self.agents.values_mut().for_each(|agent| agent.told(&envelope));
                 }
-                WardenEffect::Show(envelope) => self.agents.values_mut().for_each(|agent| agent.told(&envelope)),
+                WardenEffect::ForwardStatement(envelope) => {
+                    self.agents.values_mut().for_each(|agent| agent.told(&envelope))
+                }
                 WardenEffect::Reply { answer: said, .. } => *answer = Some(said),
                 WardenEffect::Challenge { pid, nonce } => {
                     self.challenge = Some((pid, nonce));
                     // The model has no send delay, so tell the warden at once that the challenge was sent.
-                    inputs.push_back(WardenInput::ChallengeLeft { pid, nonce });
+                    inputs.push_back(WardenInput::ChallengeSent { pid, nonce });
                 }
                 WardenEffect::ReadCpu { nonce, .. } => {
                     let idle =
@@ -258,14 +261,14 @@ impl Node {
                     None => Some(envelope),
                 };
                 if let Some(envelope) = heard {
-                    self.step_warden(scope, WardenInput::Submitted(envelope));
+                    self.step_warden(scope, WardenInput::StatementSubmitted(envelope));
                 }
             }
             Message::Proof(proof) => {
                 self.step_warden(scope, WardenInput::ProofSubmitted(proof));
             }
             Message::Receipt(envelope) => {
-                self.step_warden(scope, WardenInput::ReceiptShown(envelope.clone()));
+                self.step_warden(scope, WardenInput::SavedReceiptSubmitted(envelope.clone()));
                 let shown = Codec::<Receipt>::decode(&CODEC, &envelope.payload).map_or(0, |receipt| receipt.seq);
                 let kept = self.disk.durable.iter().chain(&self.disk.loose).any(|record| {
                     matches!(Codec::<Record>::decode(&CODEC, &record.encoded), Ok(Record::Receipt(known)) if known == envelope)

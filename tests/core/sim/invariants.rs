@@ -461,7 +461,7 @@ impl Checker {
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
         let do_all_lie = matches!(self.liars, Liars::Everybody);
         if let Some(subject) =
-            sent.subject.as_ref().filter(|_| sent.is_other_fault && sent.page.why == PageTrigger::Changed)
+            sent.subject.as_ref().filter(|_| sent.is_other_fault && sent.page.trigger == PageTrigger::Changed)
             && !self.early_pages.allow(&subject.name, world, interval, do_all_lie)
         {
             self.broken("page", format_args!("the fault has not changed, or has too often: {:?}", sent.page));

@@ -53,9 +53,9 @@ fn run(seed: u64) -> Node {
     let ends = (0..300).any(|_| {
         let is_held = !node.warden.0.view(node.now).holds.is_empty();
         let next = if is_held { Move::Release } else { Move::Run(1) };
-        node.play(&[next]).warden.0.runbook_status().transactions.is_empty()
+        node.play(&[next]).warden.0.runbook_overview().transactions.is_empty()
     });
-    assert!(ends, "ZETA_BFT_SEED={seed}: {:#?}", node.warden.0.runbook_status());
+    assert!(ends, "ZETA_BFT_SEED={seed}: {:#?}", node.warden.0.runbook_overview());
     assert!(node.is_in_known_state() && node.history.violation.is_none(), "ZETA_BFT_SEED={seed}: {:?}", node.history);
     node
 }

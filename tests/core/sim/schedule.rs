@@ -157,7 +157,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
                 exit_zero: ExitZero::Fault,
                 ladder: Policy::persona_ladder(),
                 budget,
-                written: WrittenKeys::ALL,
+                written_keys: WrittenKeys::ALL,
             };
             subjects.insert(name, subject);
         }
@@ -177,7 +177,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
         exit_zero: ExitZero::Operator,
         ladder,
         budget,
-        written: WrittenKeys::ALL,
+        written_keys: WrittenKeys::ALL,
     };
 
     let k3s_policy = SubjectPolicy {

@@ -67,7 +67,7 @@ fn random_proposals_of_runbooks_break_no_safety_rule() {
         setup.has_pager = false;
         setup.policy.node_per_day = PER_DAY as u32;
         // Only a written limit covers repairs. Preventive runbooks have a limit of their own.
-        setup.default_limits.node_per_day = setup.fault.is_none();
+        setup.default_limits.is_node_limit_default = setup.fault.is_none();
 
         let mut node = Node::new(setup);
         node.step_machine = proposer::start(seed);

@@ -58,7 +58,7 @@ impl Run {
         let mut rng = Rng::new(seed);
         let mut setup = Setup::new(ChosenBy::Check, &[]);
         setup.policy.mode = *rng.pick(&[Mode::Act, Mode::Observe]);
-        setup.policy.subjects.values_mut().for_each(|subject| subject.written = WrittenKeys::default());
+        setup.policy.subjects.values_mut().for_each(|subject| subject.written_keys = WrittenKeys::default());
 
         let name = subject(SUBJECTS[rng.index(SUBJECTS.len())]);
         let (is_silent, is_held, unproven, blind) = Default::default();

@@ -88,7 +88,7 @@ fn policy() -> Policy {
         exit_zero: ExitZero::Fault,
         ladder: Policy::persona_ladder(),
         budget: Policy::PERSONA_BUDGET,
-        written: WrittenKeys::ALL,
+        written_keys: WrittenKeys::ALL,
     };
     let subjects = personas()
         .into_iter()

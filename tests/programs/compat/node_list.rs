@@ -15,7 +15,7 @@ fn trusted_with(node: &Node, signed: &str) -> Vec<String> {
     fs::write(paths.state_dir().join(SIGNED_LIST), signed).unwrap();
 
     let settings = zeta_bft_config::load(&paths.0).unwrap().fleet.unwrap();
-    identity::listed_nodes(&paths, &settings).unwrap().0.into_keys().collect()
+    identity::read_enrolled_nodes(&paths, &settings).unwrap().0.into_keys().collect()
 }
 
 #[test]

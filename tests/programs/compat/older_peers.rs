@@ -119,7 +119,7 @@ fn overview_of(list: &str) -> NodeOverview {
 
 #[test]
 fn an_older_client_gets_the_problem_list_byte_for_byte() {
-    let form = ProblemListForm::wanted_by(&recode_request(request(old::QuorumRequest::default(), &WITH_LIST)));
+    let form = ProblemListForm::requested_by(&recode_request(request(old::QuorumRequest::default(), &WITH_LIST)));
     let (sent, view, _) = form.to_response(overview_of(LIST).encode()).into_parts();
     assert_eq!(sent.into_headers(), headers(&WITH_LIST).into_headers());
     assert_eq!(view.encode_to_vec(), view_with(LIST).encode_to_vec());
@@ -182,7 +182,7 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
         error: Some("error".into()),
         repair: Some("repair".into()),
         attention: Some(Attention::IfItLasts),
-        is_explained: true,
+        is_explained_by_warden: true,
         ..Problem::new(ProblemKind::Journal, Severity::Error, "text", "next step")
             .with_subject("otto")
             .with_start(Some(7))

@@ -67,7 +67,7 @@ fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_p
     let mut node = Node::with_news();
     let spool = json(&node.read(PAGES));
     let notices = items(&spool["queue"]).iter().map(|queued| read_whole::<Notice>(&queued["notice"].to_string()));
-    let notices: Vec<_> = notices.filter(|notice| notice.destination.key() == "command").collect();
+    let notices: Vec<_> = notices.filter(|notice| notice.destination.config_key() == "command").collect();
 
     fs::write(node.path("pager-up"), "").unwrap();
     node.start_agents();

@@ -111,7 +111,8 @@ fn every_address_that_a_release_printed_still_resolves() {
 #[test]
 fn every_page_that_a_hint_names_exists() {
     let sources: String = files("rs").iter().map(|file| read(file)).collect();
-    let pages: Vec<_> = sources.split("manual::page_path(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    let pages: Vec<_> =
+        sources.split("manual::page_path(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
 
     assert!(pages.len() > 15, "{pages:?}");
     for page in pages {

@@ -57,7 +57,7 @@ fn it_needs_no_page_destination_and_yields_to_the_operators_values() {
     ] {
         let page = parse(&recommended(options).node_toml()).expect(options).page;
         let time = page.digest_time.map(|time| time.to_string());
-        assert_eq!((page.severities, time.as_deref()), (has_severities, digest), "{options}");
+        assert_eq!((page.has_severities, time.as_deref()), (has_severities, digest), "{options}");
     }
 }
 

@@ -25,17 +25,18 @@ pub(super) fn adoption_directory(paths: &Paths) -> PathBuf {
 }
 
 /// The path of the file in `conf.d` that holds an adopted persona's settings.
-pub(super) fn fragment_path(paths: &Paths, persona: &str) -> PathBuf {
+pub(super) fn conf_d_file_path(paths: &Paths, persona: &str) -> PathBuf {
     paths.conf_d().join(format!("90-adopt-{persona}.toml"))
 }
 
+/// The path of the script that is generated for a persona's tick.
 fn script_path(paths: &Paths, persona: &str) -> PathBuf {
     adoption_directory(paths).join(format!("{persona}.sh"))
 }
 
 /// The persona's `command` setting: the CLI's command line, or a shell that runs the generated script.
 pub(super) fn tick_command(paths: &Paths, persona: &str, tick: &AdoptedTick) -> Vec<String> {
-    match &tick.run {
+    match &tick.program {
         TickProgram::Command(argv) => argv.clone(),
         TickProgram::Script { shell, .. } => {
             [&shell[..], &[script_path(paths, persona).display().to_string()]].concat()
@@ -55,23 +56,32 @@ pub(super) fn adoption_files(
     let public_file = |path, text: String| NewFile { path, text: HEADER.to_owned() + &text, private_to: None };
 
     let mut new_files = Vec::new();
-    if let TickProgram::Script { text, .. } = &tick.run {
+    if let TickProgram::Script { text, .. } = &tick.program {
         new_files
             .push(NewFile { private_to: Some(login.uid), ..public_file(script_path(paths, persona), text.clone()) });
     }
-    new_files.push(public_file(fragment_path(paths, persona), fragment_text(paths, persona, login, shares_user, tick)));
+    new_files.push(public_file(
+        conf_d_file_path(paths, persona),
+        conf_d_file_text(paths, persona, login, shares_user, tick),
+    ));
     new_files.push(public_file(adoption_drop_in(unit), drop_in_text(persona)));
     new_files
 }
 
 /// The TOML for an adopted persona's file in `conf.d`.
-fn fragment_text(paths: &Paths, persona: &str, login: &PasswdEntry, shares_user: bool, tick: &AdoptedTick) -> String {
+fn conf_d_file_text(
+    paths: &Paths,
+    persona: &str,
+    login: &PasswdEntry,
+    shares_user: bool,
+    tick: &AdoptedTick,
+) -> String {
     let command = tick_command(paths, persona, tick);
     let duration_value = |duration| toml::Value::from(humantime::format_duration(duration).to_string());
     // Name the harness only if the command does not reveal it.
     let harness = if Harness::of_command(&command).is_none() { tick.harness } else { None };
     // A generated script has its own `cd`.
-    let working_dir = if matches!(tick.run, TickProgram::Command(_)) { tick.directory.as_deref() } else { None };
+    let working_dir = if matches!(tick.program, TickProgram::Command(_)) { tick.directory.as_deref() } else { None };
 
     let keys = [
         ("user", Some(login.name.to_string_lossy().as_ref().into())),
@@ -79,7 +89,7 @@ fn fragment_text(paths: &Paths, persona: &str, login: &PasswdEntry, shares_user:
         ("harness", harness.map(|harness| harness.name().into())),
         ("working_dir", working_dir.map(Into::into)),
         ("tick_interval", tick.interval.map(duration_value)),
-        ("tick_limit", tick.limit.map(duration_value)),
+        ("tick_limit", tick.time_limit.map(duration_value)),
     ];
     let keys: String = keys.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}\n", value?))).collect();
     format!("{}\n[personas.{persona}]\n{keys}", if shares_user { "allow_shared_uid = true\n" } else { "" })

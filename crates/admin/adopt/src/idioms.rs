@@ -1,6 +1,6 @@
 //! Recognises the commands and constructs that shell loops are made of.
 
-use super::Refusal;
+use super::AdoptionRefusal;
 use super::shell::{ShellStatement, ShellWord, SimpleCommand};
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ pub(super) const LAUNCHERS: [&str; 12] =
 
 /// The program's file name as written; empty for a command of assignments only.
 pub(super) fn program_name(command: &SimpleCommand) -> &str {
-    command.argv().first().map_or("", file_name)
+    command.argv().first().map_or("", last_path_component)
 }
 
 /// The last path component of `word`, without quotes.
-pub(super) fn file_name(word: &ShellWord) -> &str {
+pub(super) fn last_path_component(word: &ShellWord) -> &str {
     word.source.trim_matches(['"', '\'']).rsplit('/').next().unwrap_or_default()
 }
 
@@ -37,18 +37,21 @@ pub(super) fn describe_command(command: &SimpleCommand) -> String {
     if is_plain { format!("`{name}`") } else { "this command".to_owned() }
 }
 
-/// Splits `cd DIR && REST` into `cd DIR || exit` and `REST`.
-pub(super) fn split_setup(mut statement: ShellStatement) -> Vec<ShellStatement> {
+/// Splits `cd DIR && REST` into the two statements `cd DIR || exit` and `REST`. Does the same for each leading
+/// `source`, `.`, `export` and `set`.
+pub(super) fn split_off_setup_commands(mut statement: ShellStatement) -> Vec<ShellStatement> {
     let mut split = Vec::new();
-    while statement.commands.get(1).is_some_and(|next| next.link == "&&")
+    while statement.commands.get(1).is_some_and(|next| next.preceding_operator == "&&")
         && matches!(program_name(&statement.commands[0]), "cd" | "source" | "." | "export" | "set")
         && matches!(statement.commands[0].keywords[..], [] | ["do"])
     {
         let words = vec![ShellWord { source: "exit".into(), parts: Vec::new() }];
-        let commands =
-            vec![statement.commands.remove(0), SimpleCommand { link: "||", words, ..SimpleCommand::default() }];
+        let commands = vec![
+            statement.commands.remove(0),
+            SimpleCommand { preceding_operator: "||", words, ..SimpleCommand::default() },
+        ];
         split.push(ShellStatement { line: statement.line, commands });
-        statement.commands[0].link = "";
+        statement.commands[0].preceding_operator = "";
     }
     split.push(statement);
     split
@@ -74,18 +77,18 @@ pub(super) fn is_logging(command: &SimpleCommand) -> bool {
 
 /// The indexes of the statements that start and end the script's only loop (`while` or `until`, and `done`). Fails
 /// unless there is exactly one loop, with a single statement as its condition.
-pub(super) fn find_loop(statements: &[ShellStatement]) -> Result<(usize, usize), Refusal> {
+pub(super) fn find_loop(statements: &[ShellStatement]) -> Result<(usize, usize), AdoptionRefusal> {
     let indexes_of = |wanted: &[&str]| -> Vec<usize> {
         let has_keyword = |command: &SimpleCommand| command.keywords.iter().any(|keyword| wanted.contains(keyword));
         (0..statements.len()).filter(|at| statements[*at].commands.iter().any(has_keyword)).collect()
     };
     match (&indexes_of(&["while", "until"])[..], &indexes_of(&["do"])[..], &indexes_of(&["done"])[..]) {
-        ([], ..) => Err(Refusal("it has no `while true` loop".into())),
-        (&[start], &[open], &[end])
-            if open == start + 1 && end > open && statements[open].commands[0].keywords.first() == Some(&"do") =>
+        ([], ..) => Err(AdoptionRefusal("it has no `while true` loop".into())),
+        (&[start], &[body], &[end])
+            if body == start + 1 && end > body && statements[body].commands[0].keywords.first() == Some(&"do") =>
         {
             Ok((start, end))
         }
-        _ => Err(Refusal("it has more than one loop, or a loop with a complex condition".into())),
+        _ => Err(AdoptionRefusal("it has more than one loop, or a loop with a complex condition".into())),
     }
 }

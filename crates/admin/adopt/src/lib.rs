@@ -26,9 +26,9 @@ use zeta_bft_setup::systemctl::CommandError;
 /// Why a unit cannot be adopted. The message never quotes text that may be secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refusal(String);
+pub struct AdoptionRefusal(String);
 
-impl Refusal {
+impl AdoptionRefusal {
     fn at_line(line: usize, problem: &str) -> Self {
         Self(format!("line {line}: {problem}"))
     }
@@ -43,13 +43,13 @@ pub enum AdoptError {
     #[error("cannot access {}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("systemd's description of {unit} is not valid JSON (column {column})")]
-    Reply { unit: String, column: usize },
+    InvalidSystemdReply { unit: String, column: usize },
     #[error("persona `{name}` is not configured; the personas are {known}")]
     UnknownPersona { name: String, known: String },
     #[error("another `zeta-bft adopt` is running")]
     Locked,
     #[error("a repair step is running; try again when it has finished")]
-    Repairing,
+    RepairRunning,
     #[error("{unit} did not start the wrapper, so its own loop was restored: {why}")]
     RolledBack { unit: String, why: String },
 }

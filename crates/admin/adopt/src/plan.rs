@@ -5,7 +5,7 @@ use super::root_access::UnitPrivileges;
 use super::script::ShellScript;
 use super::service::ServiceProperties;
 use super::tick::{AdoptedTick, TickProgram};
-use super::{AdoptError, Refusal};
+use super::{AdoptError, AdoptionRefusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::{PasswdEntry, Users};
-use zeta_bft_posts::command_line::CommandLine;
+use zeta_bft_posts::command_line::ParsedCliCommand;
 use zeta_bft_setup::activation::adoption_drop_in;
 use zeta_bft_setup::systemctl::UnitStatus;
 
@@ -42,23 +42,24 @@ pub struct AdoptionPlan {
     /// Maps a user to the personas that run as that user. Lists only root and users that run more than one persona.
     pub shared_users: BTreeMap<String, Vec<String>>,
     /// The units to adopt, grouped by the user that they will keep running as.
-    pub kept_users: BTreeMap<String, Vec<UnitPrivileges>>,
+    pub units_by_user: BTreeMap<String, Vec<UnitPrivileges>>,
 }
 
+/// What `adopt` would do for one persona.
 pub struct PersonaPlan {
     pub persona: PersonaId,
     pub unit: String,
-    pub step: UnitDecision,
+    pub decision: UnitDecision,
 }
 
 /// What `adopt` does with one persona's unit.
 pub enum UnitDecision {
     Adopt(Adoption),
     /// The unit already has the drop-in from `adopt`. If that adoption was interrupted, it may still need finishing.
-    Adopted,
+    AlreadyAdopted,
     /// The unit needs no adoption, for the given reason.
     Skip(&'static str),
-    Refuse(Refusal),
+    Refuse(AdoptionRefusal),
 }
 
 /// The files that adopt one unit, and their description.
@@ -77,7 +78,7 @@ struct ConfigTexts<'a> {
 
 impl ConfigTexts<'_> {
     /// Parses the configuration as it would be with the fragment `added`, if one is given.
-    fn parse_with(&self, added: Option<&NewFile>) -> Result<Settings, ConfigError> {
+    fn parse_with_fragment(&self, added: Option<&NewFile>) -> Result<Settings, ConfigError> {
         let mut fragments: BTreeMap<_, _> = self.fragments.iter().collect();
         fragments.extend(added.map(|file| (&file.path, &file.text)));
         let node_toml = self.paths.node_toml();
@@ -87,7 +88,8 @@ impl ConfigTexts<'_> {
     }
 }
 
-/// Inspects the node and builds the plan. `default_node_toml` is used if node.toml is missing.
+/// Decides for each requested persona whether its unit is adopted, skipped or refused. Changes nothing.
+/// `default_node_toml` is used if node.toml is missing.
 pub fn build(paths: &Paths, default_node_toml: String, request: &AdoptRequest) -> Result<AdoptionPlan, AdoptError> {
     let read = |path: &PathBuf| files::read_text(path, config::files::MAX_BYTES).map_err(AdoptError::io(path));
     let new_node_toml = if paths.node_toml().exists() { None } else { Some(default_node_toml) };
@@ -102,24 +104,26 @@ pub fn build(paths: &Paths, default_node_toml: String, request: &AdoptRequest) -
     let fragments = found.filter(|path| config::is_fragment(path)).map(|path| read(&path).map(|text| (path, text)));
     let configuration = ConfigTexts { paths, node_toml, fragments: fragments.collect::<Result<_, _>>()? };
 
-    let settings = configuration.parse_with(None)?;
+    let settings = configuration.parse_with_fragment(None)?;
     if let Some(name) = request.personas.iter().find(|name| !settings.personas.contains_key(name)) {
         let known = settings.personas.keys().map(PersonaId::as_str).collect::<Vec<_>>().join(", ");
         return Err(AdoptError::UnknownPersona { name: name.to_string(), known });
     }
 
     let mut services = Vec::new();
-    let mut users = BTreeMap::<_, Vec<_>>::new();
+    let mut personas_by_user = BTreeMap::<_, Vec<_>>::new();
     for persona in settings.personas.keys() {
         let unit = &settings.policy.subjects[&SubjectName::wrapper(persona)].unit;
         let service = ServiceProperties::read(unit)?;
-        if let (Ok(login), "loaded") = (service.login(), service.text_property("LoadState")) {
-            users.entry((login.uid, login.name.to_string_lossy().into_owned())).or_default().push(persona.to_string());
+        if let (Ok(login), "loaded") = (service.passwd_entry(), service.text_property("LoadState")) {
+            let uid_and_name = (login.uid, login.name.to_string_lossy().into_owned());
+            personas_by_user.entry(uid_and_name).or_default().push(persona.to_string());
         }
         services.push((persona, unit, service));
     }
-    users.retain(|(uid, _), personas| *uid == 0 || personas.len() > 1);
-    let shared_uids: BTreeSet<_> = users.keys().map(|(uid, _)| *uid).collect();
+    // Keep only the users that do not isolate a persona: root, and any user that runs several.
+    personas_by_user.retain(|(uid, _), personas| *uid == 0 || personas.len() > 1);
+    let shared_uids: BTreeSet<_> = personas_by_user.keys().map(|(uid, _)| *uid).collect();
 
     let mut personas = Vec::new();
     let mut kept_users = BTreeMap::<_, Vec<_>>::new();
@@ -133,12 +137,12 @@ pub fn build(paths: &Paths, default_node_toml: String, request: &AdoptRequest) -
         } else if status.is_missing() {
             UnitDecision::Skip("it does not exist")
         } else if adoption_drop_in(unit).exists() {
-            UnitDecision::Adopted
+            UnitDecision::AlreadyAdopted
         } else if service.bool_property("NeedDaemonReload") {
-            UnitDecision::Refuse(Refusal(
+            UnitDecision::Refuse(AdoptionRefusal(
                 "its files changed after systemd loaded them; run `systemctl daemon-reload`".into(),
             ))
-        } else if status.starts_wrapper(persona.as_str()) || status.runs_wrapper() == Some(true) {
+        } else if status.exec_start_names_wrapper(persona.as_str()) || status.runs_wrapper() == Some(true) {
             UnitDecision::Skip("it already runs the wrapper")
         } else {
             let candidate = CandidateUnit { persona, unit, service: &service, status: &status };
@@ -147,18 +151,18 @@ pub fn build(paths: &Paths, default_node_toml: String, request: &AdoptRequest) -
                 Err(refusal) => UnitDecision::Refuse(refusal),
             }
         };
-        if let (UnitDecision::Adopt(_), Ok(login)) = (&step, service.login()) {
-            let kept = UnitPrivileges::new(persona, unit, &service, &login);
-            kept_users.entry(login.name.to_string_lossy().into_owned()).or_default().push(kept);
+        if let (UnitDecision::Adopt(_), Ok(login)) = (&step, service.passwd_entry()) {
+            let privileges = UnitPrivileges::new(persona, unit, &service, &login);
+            kept_users.entry(login.name.to_string_lossy().into_owned()).or_default().push(privileges);
         }
-        personas.push(PersonaPlan { persona: persona.clone(), unit: unit.clone(), step });
+        personas.push(PersonaPlan { persona: persona.clone(), unit: unit.clone(), decision: step });
     }
-    let shared_users = users.into_iter().map(|((_, name), personas)| (name, personas)).collect();
-    Ok(AdoptionPlan { personas, new_node_toml, shared_users, kept_users })
+    let shared_users = personas_by_user.into_iter().map(|((_, name), personas)| (name, personas)).collect();
+    Ok(AdoptionPlan { personas, new_node_toml, shared_users, units_by_user: kept_users })
 }
 
 /// Whether the persona has the `tick_limit` that `init` writes for a report, which would cut a loop's real work short.
-fn has_limit_for_reports(persona: &PersonaSettings) -> bool {
+fn has_report_tick_limit(persona: &PersonaSettings) -> bool {
     persona.tick_limit == REPORT_TICK_LIMIT && persona.command.last().is_some_and(|last| last.ends_with(REPORT_PROMPT))
 }
 
@@ -177,38 +181,41 @@ impl CandidateUnit<'_> {
         config: &ConfigTexts<'_>,
         shared_uids: &BTreeSet<u32>,
         request: &AdoptRequest,
-    ) -> Result<Adoption, Refusal> {
+    ) -> Result<Adoption, AdoptionRefusal> {
         let service = self.service;
         let name = self.persona.as_str();
         let paths = config.paths;
         if service.text_property("LoadState") != "loaded" {
-            return Err(Refusal(format!("systemd cannot load it; see `systemctl status {}`", self.unit)));
+            return Err(AdoptionRefusal(format!("systemd cannot load it; see `systemctl status {}`", self.unit)));
         }
         service.check_adoptable()?;
-        let login = service.login()?;
+        let login = service.passwd_entry()?;
 
         let mut tick = if request.command.is_empty() {
             AdoptedTick::from_loop(
-                &ShellScript::from_exec_start(&service.argv(), login.uid)?,
+                &ShellScript::from_exec_start(&service.exec_start_argv(), login.uid)?,
                 &service.environment(&login),
                 request.interval,
             )?
         } else {
             AdoptedTick::from_command(&request.command, request.interval)?
         };
-        if config.parse_with(None).is_ok_and(|before| has_limit_for_reports(&before.personas[self.persona])) {
-            tick.limit.get_or_insert(TICK_LIMIT);
+        if config.parse_with_fragment(None).is_ok_and(|before| has_report_tick_limit(&before.personas[self.persona])) {
+            tick.time_limit.get_or_insert(TICK_LIMIT);
         }
 
         let files = generated::adoption_files(paths, name, self.unit, &login, shared_uids.contains(&login.uid), &tick);
-        let fragment = generated::fragment_path(paths, name);
-        let settings = config.parse_with(files.iter().find(|file| file.path == fragment));
-        let settings = settings.map_err(|error| Refusal(format!("the new configuration would be invalid: {error}")))?;
+        let fragment = generated::conf_d_file_path(paths, name);
+        let settings = config.parse_with_fragment(files.iter().find(|file| file.path == fragment));
+        let settings =
+            settings.map_err(|error| AdoptionRefusal(format!("the new configuration would be invalid: {error}")))?;
         let uid = settings.policy.subjects[&SubjectName::wrapper(self.persona)].uid;
         let persona = &settings.personas[self.persona];
         if persona.command != generated::tick_command(paths, name, &tick) || uid != Some(login.uid) {
             let fragment = fragment.display();
-            return Err(Refusal(format!("a file that sorts after {fragment} sets the command or user of {name}")));
+            return Err(AdoptionRefusal(format!(
+                "a file that sorts after {fragment} sets the command or user of {name}"
+            )));
         }
 
         let group = self.group_name(&login);
@@ -221,18 +228,18 @@ impl CandidateUnit<'_> {
             ("group", group),
             ("directory", directory),
             ("environment", self.describe_environment()),
-            ("command", tick.shown.clone()),
+            ("command", tick.printable_command.clone()),
             ("ticks", format!("{interval} apart; killed after {limit}")),
         ];
 
         let mut notes = tick.notes;
-        match CommandLine::parse(&persona.command) {
+        match ParsedCliCommand::parse(&persona.command) {
             Ok(line) => {
                 details.push(("preset", format!("{}; guard posts can move its prompt", line.preset.harness.name())))
             }
             Err(why) => notes.push(format!("with guard posts it cannot fail over or host a guest: its command {why}")),
         }
-        if matches!(tick.run, TickProgram::Script { .. }) {
+        if matches!(tick.program, TickProgram::Script { .. }) {
             notes.push("the lines up to the CLI are copied to a private script and run on every tick".into());
             notes.push("`rollback` needs `install_paths` to find a CLI behind a script".into());
         }

@@ -12,23 +12,24 @@ use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::users::PasswdEntry;
 
 /// The end of the sentences "This voids ..." and "That would void ...".
-const VOIDS: &str = "the quorum's guarantee: one persona can then forge votes or stop k3s by itself.";
+const VOIDED_GUARANTEE: &str = "the quorum's guarantee: one persona can then forge votes or stop k3s by itself.";
 
 /// A persona's unit, with the extra groups and kubeconfig files that the unit gives its user.
 pub struct UnitPrivileges {
     persona: PersonaId,
-    name: String,
+    unit_name: String,
     groups: Vec<String>,
     kubeconfigs: Vec<PathBuf>,
 }
 
 impl UnitPrivileges {
-    pub(super) fn new(persona: &PersonaId, name: &str, service: &ServiceProperties, login: &PasswdEntry) -> Self {
+    /// Collects the groups and the absolute `KUBECONFIG` paths that the unit's settings give to the user `login`.
+    pub(super) fn new(persona: &PersonaId, unit: &str, service: &ServiceProperties, login: &PasswdEntry) -> Self {
         let groups = service.list_property("SupplementaryGroups").into_iter().chain([service.text_property("Group")]);
         let kubeconfig = service.environment(login).values.remove("KUBECONFIG").unwrap_or_default();
         Self {
             persona: persona.clone(),
-            name: name.to_owned(),
+            unit_name: unit.to_owned(),
             groups: groups.map(str::to_owned).collect(),
             kubeconfigs: std::env::split_paths(&kubeconfig).filter(|path| path.is_absolute()).collect(),
         }
@@ -42,29 +43,29 @@ impl UnitPrivileges {
 
 /// The lines that `adopt` prints about the root access of `user`, which runs `units`. Empty if every check passed.
 pub async fn warning_lines(user: &str, units: &[UnitPrivileges]) -> Vec<String> {
-    let node = FileSystemView::this();
-    let mut accounts = Accounts::of(&node).unwrap_or_default();
+    let file_system = FileSystemView::this();
+    let mut accounts = Accounts::of(&file_system).unwrap_or_default();
     accounts.ask_for(user);
     let Some(account) = accounts.user(user) else {
         return vec![format!("Root access: not checked, because the user {user} was not found.")];
     };
     let Some(first) = units.first() else { return Vec::new() };
     let sudo = query_sudo_rights(&first.daemon_users(account), &accounts).await;
-    format_warning(account, check_rights(&node, account, &accounts, &sudo, units))
+    format_warning(account, check_rights(&file_system, account, &accounts, &sudo, units))
 }
 
 /// Formats `findings` as a headline and a list. Returns no lines if there are no findings and `account` is not root.
 fn format_warning(account: &Account, findings: Vec<Finding>) -> Vec<String> {
     let user = &account.name;
     if account.uid == 0 {
-        return vec![format!("Root access: a persona runs as root. This voids {VOIDS}")];
+        return vec![format!("Root access: a persona runs as root. This voids {VOIDED_GUARANTEE}")];
     }
-    let mut lines = if findings.iter().any(rights::gives_root) {
-        vec![format!("Root access: {user} can become root. This voids {VOIDS}")]
+    let mut lines = if findings.iter().any(rights::shows_root_access) {
+        vec![format!("Root access: {user} can become root. This voids {VOIDED_GUARANTEE}")]
     } else if findings.is_empty() {
         return Vec::new();
     } else {
-        vec![format!("Root access: check whether {user} can become root. That would void {VOIDS}")]
+        vec![format!("Root access: check whether {user} can become root. That would void {VOIDED_GUARANTEE}")]
     };
     for Finding { level, subject, text, fix, .. } in findings {
         let label = if level == FindingLevel::Skipped { "not checked: " } else { "" };
@@ -76,7 +77,7 @@ fn format_warning(account: &Account, findings: Vec<Finding>) -> Vec<String> {
 
 /// Checks the user's own rights, then the extra rights that each unit grants through its groups or `KUBECONFIG`.
 fn check_rights(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     account: &Account,
     accounts: &Accounts,
     sudo: &BTreeMap<String, SudoRights>,
@@ -84,7 +85,7 @@ fn check_rights(
 ) -> Vec<Finding> {
     let check = |unit: &UnitPrivileges, accounts: &Accounts| {
         let mut section = ReportSection::new(CheckGroup::Rights);
-        rights::check_users(node, &unit.daemon_users(account), accounts, sudo, &mut section);
+        rights::check_users(file_system, &unit.daemon_users(account), accounts, sudo, &mut section);
         section.findings
     };
 
@@ -93,12 +94,12 @@ fn check_rights(
 
     for unit in units {
         let user_findings = check(unit, accounts);
-        let joined = accounts.joined(&account.name, unit.groups.iter().map(String::as_str));
-        let fix = format!("remove the group from Group= or SupplementaryGroups= of {}", unit.name);
-        let added = check(unit, &joined).into_iter().filter(|finding| !user_findings.contains(finding));
+        let with_unit_groups = accounts.joined(&account.name, unit.groups.iter().map(String::as_str));
+        let fix = format!("remove the group from Group= or SupplementaryGroups= of {}", unit.unit_name);
+        let added = check(unit, &with_unit_groups).into_iter().filter(|finding| !user_findings.contains(finding));
         all.findings.extend(added.map(|finding| Finding { fix: Some(fix.clone()), ..finding }));
         for path in &unit.kubeconfigs {
-            rights::kubeconfig::check(node, account, &joined, path, &mut all);
+            rights::kubeconfig::check(file_system, account, &with_unit_groups, path, &mut all);
         }
     }
 
@@ -121,7 +122,7 @@ mod tests {
         let sudo = sudo_rule.and_then(listed).map(|rights| (user.to_owned(), rights)).into_iter().collect();
         let units = [("otto", ""), ("lior", unit_group)].map(|(persona, group)| UnitPrivileges {
             persona: PersonaId::new(persona).unwrap(),
-            name: format!("zeta-{persona}.service"),
+            unit_name: format!("zeta-{persona}.service"),
             groups: vec![group.to_owned()],
             kubeconfigs: vec![ADMIN.into()],
         });

@@ -1,6 +1,6 @@
 //! Finds the shell script that an `ExecStart=` runs: inline after `-c`, or in a file.
 
-use super::{Refusal, shell};
+use super::{AdoptionRefusal, shell};
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -17,25 +17,26 @@ pub(super) struct ShellScript {
     /// The shell and its options, without `-c`.
     pub(super) shell: Vec<String>,
     /// Whether the shell is a login shell (`-l`), which reads the user's profile first.
-    pub(super) login: bool,
+    pub(super) is_login_shell: bool,
     /// Whether the script's text is passed on the command line with `-c`.
-    inline: bool,
+    is_inline: bool,
     pub(super) text: String,
     /// The script's arguments, from `$1` on.
     pub(super) args: Vec<String>,
     /// The script's path; `None` for an inline script.
     pub(super) file: Option<String>,
     /// Whether the script, or a script that starts it, is not world-readable.
-    pub(super) private: bool,
+    pub(super) is_private: bool,
 }
 
 impl ShellScript {
-    /// The script of a service that runs `argv` as user `uid`.
-    pub(super) fn from_exec_start(argv: &[String], uid: u32) -> Result<Self, Refusal> {
-        let mut script = Self::started_by(argv, uid)?;
+    /// Reads the script of a service that runs `argv` as user `uid`. If that script only starts another one, returns
+    /// the inner script. Refuses a script that relies on systemd to expand variables, or has Windows line endings.
+    pub(super) fn from_exec_start(argv: &[String], uid: u32) -> Result<Self, AdoptionRefusal> {
+        let mut script = Self::read_from_command_line(argv, uid)?;
         let uses_variables = script.args.iter().chain(&script.file).any(|word| word.contains('$'));
         if uses_variables || (script.file.is_none() && has_quoted_variable(&script.text)) {
-            return Err(Refusal("ExecStart= relies on systemd to expand a `${VARIABLE}`".into()));
+            return Err(AdoptionRefusal("ExecStart= relies on systemd to expand a `${VARIABLE}`".into()));
         }
         if script.file.is_none() {
             // Undo systemd's `$$` escape. `${NAME}` is left for the shell to expand.
@@ -44,17 +45,17 @@ impl ShellScript {
 
         for _ in 0..MAX_CHAINED_SCRIPTS {
             let Some(argv) = script.delegated_command() else { break };
-            let mut inner = Self::started_by(&argv, uid)?;
-            inner.private |= script.private;
-            if script.login && !inner.login {
-                inner.login = true;
+            let mut inner = Self::read_from_command_line(&argv, uid)?;
+            inner.is_private |= script.is_private;
+            if script.is_login_shell && !inner.is_login_shell {
+                inner.is_login_shell = true;
                 inner.shell.push("-l".into());
             }
             script = inner;
         }
 
         if script.text.contains('\r') {
-            return Err(Refusal(format!("{} has Windows line endings", script.location())));
+            return Err(AdoptionRefusal(format!("{} has Windows line endings", script.location())));
         }
         Ok(script)
     }
@@ -77,33 +78,38 @@ impl ShellScript {
     }
 
     /// Reads the script that the command line `argv` runs as user `uid`, either through a shell or through a `#!` line.
-    fn started_by(argv: &[String], uid: u32) -> Result<Self, Refusal> {
-        let (program, args) = argv.split_first().ok_or_else(|| Refusal("it has no ExecStart=".into()))?;
+    fn read_from_command_line(argv: &[String], uid: u32) -> Result<Self, AdoptionRefusal> {
+        let (program, args) = argv.split_first().ok_or_else(|| AdoptionRefusal("it has no ExecStart=".into()))?;
         let Some((mut script, operands)) = Self::parse_shell_options(argv)? else {
-            let (text, private) = read_script(program, uid)?;
+            // `program` is no shell, so it must be a script whose `#!` line names one.
+            let ScriptFile { text, is_private } = read_script(program, uid)?;
             let shebang = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
             let interpreter: Vec<_> = shebang.split_whitespace().map(str::to_owned).collect();
-            let Some((script @ Self { inline: false, .. }, [])) = Self::parse_shell_options(&interpreter)? else {
+            let Some((script @ Self { is_inline: false, .. }, [])) = Self::parse_shell_options(&interpreter)? else {
                 return Err(not_a_script(program));
             };
-            return Ok(Self { text, private, file: Some(program.clone()), args: args.to_vec(), ..script });
+            return Ok(Self { text, is_private, file: Some(program.clone()), args: args.to_vec(), ..script });
         };
 
-        let (first, rest) = operands.split_first().ok_or_else(|| Refusal("its shell is given no script".into()))?;
-        if script.inline {
+        let (first, rest) =
+            operands.split_first().ok_or_else(|| AdoptionRefusal("its shell is given no script".into()))?;
+        if script.is_inline {
             // Skip the first argument after an inline script, because the shell takes it as `$0`.
             script.text = first.clone();
             script.args = rest.iter().skip(1).cloned().collect();
         } else {
-            (script.text, script.private) = read_script(first, uid)?;
+            let file = read_script(first, uid)?;
+            script.text = file.text;
+            script.is_private = file.is_private;
             script.file = Some(first.clone());
             script.args = rest.to_vec();
         }
         Ok(script)
     }
 
-    /// If `argv` starts a shell, returns that shell with its options, and the arguments after the options.
-    fn parse_shell_options(argv: &[String]) -> Result<Option<(Self, &[String])>, Refusal> {
+    /// If `argv` starts `sh`, `bash` or `dash`, returns a script without text that holds the shell and its options, and
+    /// the arguments after the options. Refuses an unsupported option.
+    fn parse_shell_options(argv: &[String]) -> Result<Option<(Self, &[String])>, AdoptionRefusal> {
         let file_name = |index: usize| argv.get(index).and_then(|word| word.rsplit('/').next()).unwrap_or_default();
         let shell_index = if file_name(0) == "env" { 1 } else { 0 };
         if !matches!(file_name(shell_index), "sh" | "bash" | "dash") {
@@ -116,11 +122,11 @@ impl ShellScript {
             rest = after;
             let letters = if option == "--login" { "l" } else { &option[1..] };
             if !letters.chars().all(|letter| "celuxo".contains(letter)) {
-                return Err(Refusal("its shell has an option other than -c, -e, -l, -o, -u and -x".into()));
+                return Err(AdoptionRefusal("its shell has an option other than -c, -e, -l, -o, -u and -x".into()));
             }
 
-            script.inline |= letters.contains('c');
-            script.login |= letters.contains('l');
+            script.is_inline |= letters.contains('c');
+            script.is_login_shell |= letters.contains('l');
             script.shell.extend(letters.chars().filter(|letter| !"co".contains(*letter)).map(|c| format!("-{c}")));
             if letters.contains('o')
                 && let Some((value, after)) = rest.split_first()
@@ -141,29 +147,36 @@ fn has_quoted_variable(text: &str) -> bool {
     words.flat_map(|word| &word.parts).any(|part| matches!(part, shell::WordPart::Text(text) if text.contains("${")))
 }
 
-fn not_a_script(program: &str) -> Refusal {
-    Refusal(format!("{program} is not a sh or bash script"))
+fn not_a_script(program: &str) -> AdoptionRefusal {
+    AdoptionRefusal(format!("{program} is not a sh or bash script"))
 }
 
-/// Returns a script's text, and `true` if the script is not world-readable.
-fn read_script(path: &str, uid: u32) -> Result<(String, bool), Refusal> {
+struct ScriptFile {
+    text: String,
+    /// Whether the file is not world-readable.
+    is_private: bool,
+}
+
+/// Reads the script at the absolute `path`. Refuses a script that user `uid` cannot read.
+fn read_script(path: &str, uid: u32) -> Result<ScriptFile, AdoptionRefusal> {
     if !path.starts_with('/') {
-        return Err(Refusal("its script is not named by an absolute path".into()));
+        return Err(AdoptionRefusal("its script is not named by an absolute path".into()));
     }
-    let (text, meta) = read_text(path.as_ref()).map_err(|error| match error.kind() {
+    let (text, meta) = read_text_and_metadata(path.as_ref()).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => not_a_script(path),
-        _ => Refusal(format!("cannot read {path}: {error}")),
+        _ => AdoptionRefusal(format!("cannot read {path}: {error}")),
     })?;
-    let private = meta.mode() & 0o004 == 0;
+    let is_private = meta.mode() & 0o004 == 0;
 
     // Require that the unit's user can already read the script, because its lines may be copied to a file that this
     // user can read. Otherwise the user could obtain a secret file by replacing the script with a link to it.
     let group_may_read = meta.mode() & 0o040 != 0;
-    let user_may_read = !private || uid == 0 || meta.uid() == uid || (group_may_read && is_in_group(uid, meta.gid()));
+    let user_may_read =
+        !is_private || uid == 0 || meta.uid() == uid || (group_may_read && is_in_group(uid, meta.gid()));
     if !user_may_read {
-        return Err(Refusal(format!("the unit's user cannot read {path}")));
+        return Err(AdoptionRefusal(format!("the unit's user cannot read {path}")));
     }
-    Ok((text, private))
+    Ok(ScriptFile { text, is_private })
 }
 
 fn is_in_group(uid: u32, gid: u32) -> bool {
@@ -172,8 +185,8 @@ fn is_in_group(uid: u32, gid: u32) -> bool {
 }
 
 /// Reads a small regular text file. Never blocks on a pipe.
-pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
-    let file = files::open_plain(&path.canonicalize()?)?;
+pub(super) fn read_text_and_metadata(path: &Path) -> io::Result<(String, Metadata)> {
+    let file = files::open_no_follow(&path.canonicalize()?)?;
     let meta = file.metadata()?;
     let text = io::read_to_string(&files::read_limited(file, MAX_SCRIPT_BYTES)?[..])?;
     Ok((text, meta))

@@ -4,7 +4,7 @@
 //! text, so whatever is not understood here can still be handed to the shell unchanged. Subshells, background jobs and
 //! here-documents are refused.
 
-use super::Refusal;
+use super::AdoptionRefusal;
 
 const KEYWORDS: [&str; 10] = ["while", "until", "do", "done", "if", "then", "elif", "else", "fi", "!"];
 /// The limit on how deeply quotes and substitutions may be nested.
@@ -35,7 +35,7 @@ impl ShellWord {
         self.parts.iter().map(|part| if let WordPart::Text(text) = part { Some(text.as_str()) } else { None }).collect()
     }
 
-    /// The name and value of `NAME=value`.
+    /// If this word has the form `NAME=value`, returns the name and the parts of the value.
     pub(super) fn assignment(&self) -> Option<(&str, Vec<WordPart>)> {
         let (name, _) = self.source.split_once('=')?;
         if !is_variable_name(name) {
@@ -48,6 +48,7 @@ impl ShellWord {
         Some((name, value))
     }
 
+    /// Appends `c` to the word as literal text.
     fn push(&mut self, c: char) {
         match self.parts.last_mut() {
             Some(WordPart::Text(text)) => text.push(c),
@@ -75,7 +76,7 @@ pub(super) struct Redirect {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SimpleCommand {
     /// The `&&`, `||` or `|` before this command; empty if it starts the statement.
-    pub(super) link: &'static str,
+    pub(super) preceding_operator: &'static str,
     /// Reserved words before this command, such as `do`.
     pub(super) keywords: Vec<&'static str>,
     pub(super) words: Vec<ShellWord>,
@@ -104,7 +105,7 @@ pub(super) struct ShellStatement {
 pub(super) fn to_source(commands: &[SimpleCommand]) -> String {
     let mut words: Vec<String> = Vec::new();
     for command in commands {
-        words.extend([command.link].iter().chain(&command.keywords).map(ToString::to_string));
+        words.extend([command.preceding_operator].iter().chain(&command.keywords).map(ToString::to_string));
         words.extend(command.words.iter().map(|word| word.source.clone()));
         words.extend(command.redirects.iter().map(|redirect| redirect.operator.clone() + &redirect.target.source));
     }
@@ -119,8 +120,8 @@ pub(super) fn quote(text: &str) -> String {
 }
 
 /// Splits `script` into statements. Refuses syntax that this parser does not support.
-pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, Refusal> {
-    let mut parser = Parser { script, at: 0 };
+pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, AdoptionRefusal> {
+    let mut parser = ShellParser { script, offset: 0 };
     let mut statements = Vec::new();
     let mut commands = Vec::new();
     let mut command = SimpleCommand::default();
@@ -137,7 +138,10 @@ pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, Refusal> {
                 return Err(parser.refusal("a command is missing before an operator"));
             }
             let link = if link == "|&" { "|" } else { link };
-            commands.push(std::mem::replace(&mut command, SimpleCommand { link, ..SimpleCommand::default() }));
+            commands.push(std::mem::replace(
+                &mut command,
+                SimpleCommand { preceding_operator: link, ..SimpleCommand::default() },
+            ));
         } else if let Some(operator) = parser.parse_redirect_operator()? {
             parser.skip_blanks();
             command.redirects.push(Redirect { operator, target: parser.parse_word()? });
@@ -162,15 +166,15 @@ pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, Refusal> {
     }
 }
 
-struct Parser<'a> {
+struct ShellParser<'a> {
     script: &'a str,
     /// The byte offset of the next character.
-    at: usize,
+    offset: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> ShellParser<'a> {
     fn rest(&self) -> &'a str {
-        &self.script[self.at..]
+        &self.script[self.offset..]
     }
 
     fn peek(&self) -> Option<char> {
@@ -179,33 +183,34 @@ impl<'a> Parser<'a> {
 
     fn next_char(&mut self) -> Option<char> {
         let c = self.peek()?;
-        self.at += c.len_utf8();
+        self.offset += c.len_utf8();
         Some(c)
     }
 
     /// Consumes and returns the first of `texts` that the remaining input starts with.
     fn eat_any(&mut self, texts: &[&'static str]) -> Option<&'static str> {
         let text = texts.iter().copied().find(|text| self.rest().starts_with(text))?;
-        self.at += text.len();
+        self.offset += text.len();
         Some(text)
     }
 
+    /// Consumes and returns the leading characters of the remaining input that pass `test`.
     fn take_while(&mut self, test: impl Fn(char) -> bool) -> &'a str {
         let taken = self.rest().split(|c| !test(c)).next().unwrap_or_default();
-        self.at += taken.len();
+        self.offset += taken.len();
         taken
     }
 
     fn line_number(&self) -> usize {
-        self.script[..self.at].matches('\n').count() + 1
+        self.script[..self.offset].matches('\n').count() + 1
     }
 
-    fn refusal(&self, problem: &str) -> Refusal {
-        Refusal::at_line(self.line_number(), problem)
+    fn refusal(&self, problem: &str) -> AdoptionRefusal {
+        AdoptionRefusal::at_line(self.line_number(), problem)
     }
 
     /// Consumes the next character inside a quote or substitution, where the end of the script is an error.
-    fn next_quoted_char(&mut self) -> Result<char, Refusal> {
+    fn next_quoted_char(&mut self) -> Result<char, AdoptionRefusal> {
         self.next_char().ok_or_else(|| self.refusal("a quote or substitution is not closed"))
     }
 
@@ -218,25 +223,27 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes and returns a redirection operator such as `2>>`, if one comes next.
-    fn parse_redirect_operator(&mut self) -> Result<Option<String>, Refusal> {
-        let start = self.at;
+    fn parse_redirect_operator(&mut self) -> Result<Option<String>, AdoptionRefusal> {
+        let start = self.offset;
         self.take_while(|c| c.is_ascii_digit());
         match self.eat_any(&["&>>", "&>", "<<<", "<<", ">>", ">&", ">|", "<&", ">", "<"]) {
             Some("<<") => Err(self.refusal("here-documents (`<<`) are not supported")),
-            Some(_) => Ok(Some(self.script[start..self.at].to_owned())),
+            Some(_) => Ok(Some(self.script[start..self.offset].to_owned())),
             None => {
-                self.at = start;
+                self.offset = start;
                 Ok(None)
             }
         }
     }
 
-    fn parse_word(&mut self) -> Result<ShellWord, Refusal> {
-        let start = self.at;
+    /// Consumes one word, up to an unquoted blank or operator, and splits it into text and expansions. Refuses if no
+    /// word comes next.
+    fn parse_word(&mut self) -> Result<ShellWord, AdoptionRefusal> {
+        let start = self.offset;
         let mut word = ShellWord::default();
 
         while let Some(c) = self.peek().filter(|c| !" \t\n;&|<>()".contains(*c)) {
-            let before = &self.script[start..self.at];
+            let before = &self.script[start..self.offset];
             self.next_char();
             match c {
                 '\\' => match self.next_char() {
@@ -259,19 +266,19 @@ impl<'a> Parser<'a> {
             }
         }
 
-        if self.at == start {
+        if self.offset == start {
             return Err(self.refusal(match self.peek() {
                 Some('&') => "background jobs (`&`) are not supported",
                 Some('(' | ')') => "functions, subshells, arrays and `case` are not supported",
                 _ => "a redirection needs a file name",
             }));
         }
-        self.script[start..self.at].clone_into(&mut word.source);
+        self.script[start..self.offset].clone_into(&mut word.source);
         Ok(word)
     }
 
     /// Appends the input up to the closing `"` to `word`.
-    fn parse_double_quoted(&mut self, word: &mut ShellWord, depth: usize) -> Result<(), Refusal> {
+    fn parse_double_quoted(&mut self, word: &mut ShellWord, depth: usize) -> Result<(), AdoptionRefusal> {
         loop {
             match self.next_quoted_char()? {
                 '"' => return Ok(()),
@@ -289,14 +296,21 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses the expansion that starts with `first`, which is `$` or a backquote.
+    /// Consumes the expansion after `first`, which is `$` or a backquote, and appends it to `word`. A plain variable
+    /// becomes [`WordPart::Variable`], and anything else [`WordPart::Dynamic`].
     fn parse_expansion(
         &mut self,
         first: char,
         word: &mut ShellWord,
         quoted: bool,
         depth: usize,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AdoptionRefusal> {
+        if first == '`' {
+            self.skip_past_unescaped('`')?;
+            word.parts.push(WordPart::Dynamic);
+            return Ok(());
+        }
+
         let variable = |name: &str, default: Option<&str>| WordPart::Variable {
             name: name.to_owned(),
             default: default.map(str::to_owned),
@@ -304,10 +318,6 @@ impl<'a> Parser<'a> {
         };
 
         let part = match self.peek() {
-            _ if first == '`' => {
-                self.skip_past_unescaped('`')?;
-                WordPart::Dynamic
-            }
             Some('\'') if !quoted => {
                 self.next_quoted_char()?;
                 self.skip_past_unescaped('\'')?;
@@ -340,7 +350,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Skips the input up to and including the first `end` that no backslash escapes.
-    fn skip_past_unescaped(&mut self, end: char) -> Result<(), Refusal> {
+    fn skip_past_unescaped(&mut self, end: char) -> Result<(), AdoptionRefusal> {
         loop {
             match self.next_quoted_char()? {
                 '\\' => drop(self.next_quoted_char()?),
@@ -351,14 +361,14 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes the rest of the current substitution, and returns its text without the closing `end`.
-    fn take_substitution(&mut self, end: char, depth: usize) -> Result<&'a str, Refusal> {
+    fn take_substitution(&mut self, end: char, depth: usize) -> Result<&'a str, AdoptionRefusal> {
         if depth > MAX_DEPTH {
             return Err(self.refusal("substitutions are nested too deeply"));
         }
-        let start = self.at;
+        let start = self.offset;
         loop {
             match self.next_quoted_char()? {
-                c if c == end => return Ok(&self.script[start..self.at - 1]),
+                c if c == end => return Ok(&self.script[start..self.offset - 1]),
                 '\\' => drop(self.next_quoted_char()?),
                 '\'' => {
                     self.take_while(|c| c != '\'');

@@ -17,27 +17,28 @@ pub(super) struct ExpandedText {
     /// Whether the value may be written into the world-readable configuration. False if it depends on the unit's
     /// environment (except [`PUBLIC_VARIABLES`]) or on a variable whose name suggests a secret. Such a value is left
     /// for the shell to expand.
-    pub(super) public: bool,
+    pub(super) is_public: bool,
 }
 
+/// The values of a script's variables and arguments, as far as they are known without running it.
 pub(super) struct ShellVariables<'a> {
     environment: &'a ServiceEnvironment,
     /// The variables that the script assigns; `None` if the value is unknown.
     local: BTreeMap<String, Option<ExpandedText>>,
     args: &'a [String],
     /// The script has run code that is not analysed here, so any variable may have changed.
-    uncertain: bool,
+    may_have_changed: bool,
 }
 
 impl<'a> ShellVariables<'a> {
     pub(super) fn new(environment: &'a ServiceEnvironment, args: &'a [String]) -> Self {
-        Self { environment, local: BTreeMap::new(), args, uncertain: false }
+        Self { environment, local: BTreeMap::new(), args, may_have_changed: false }
     }
 
     /// Treats the variables as unknown from here on, because the script has run code that is not analysed.
     pub(super) fn forget_all(&mut self) {
         self.local.clear();
-        self.uncertain = true;
+        self.may_have_changed = true;
     }
 
     pub(super) fn shift_args(&mut self, count: usize) {
@@ -49,29 +50,30 @@ impl<'a> ShellVariables<'a> {
     pub(super) fn assign(&mut self, name: &str, value: &[WordPart]) -> bool {
         let value = self
             .expand_parts(value)
-            .map(|value| ExpandedText { public: value.public && !is_secret_name(name), ..value });
+            .map(|value| ExpandedText { is_public: value.is_public && !is_secret_name(name), ..value });
         let exported = self.environment.values.contains_key(name) || IMPLICIT_VARIABLES.contains(&name);
-        let is_local = value.is_some() && !exported && self.environment.complete;
+        let is_local = value.is_some() && !exported && self.environment.is_complete;
         self.local.insert(name.to_owned(), value);
         is_local
     }
 
-    /// The value of `${name:-default}`, or `None` if it is unknown.
+    /// The value of `${name:-default}`, or `None` if it is unknown. Looks at the script's arguments (for `$1` and so
+    /// on), then at its own assignments, and then at the unit's environment.
     fn lookup(&self, name: &str, default: Option<&str>) -> Option<ExpandedText> {
         let value = if let Ok(number) = name.parse::<usize>() {
-            ExpandedText { text: self.args.get(number.checked_sub(1)?).cloned().unwrap_or_default(), public: true }
+            ExpandedText { text: self.args.get(number.checked_sub(1)?).cloned().unwrap_or_default(), is_public: true }
         } else if let Some(value) = self.local.get(name) {
             value.clone()?
         } else if PUBLIC_VARIABLES.contains(&name) && self.environment.values.contains_key(name) {
-            ExpandedText { text: self.environment.values[name].clone(), public: true }
-        } else if self.uncertain || !self.environment.complete {
+            ExpandedText { text: self.environment.values[name].clone(), is_public: true }
+        } else if self.may_have_changed || !self.environment.is_complete {
             return None;
         } else if let Some(text) = self.environment.values.get(name) {
-            ExpandedText { text: text.clone(), public: false }
+            ExpandedText { text: text.clone(), is_public: false }
         } else if IMPLICIT_VARIABLES.contains(&name) {
             return None;
         } else {
-            ExpandedText { text: default?.to_owned(), public: false }
+            ExpandedText { text: default?.to_owned(), is_public: false }
         };
 
         Some(match default {
@@ -80,16 +82,17 @@ impl<'a> ShellVariables<'a> {
         })
     }
 
-    /// Expands the variables in `parts` and concatenates the result, without the shell's word splitting.
+    /// Expands the variables in `parts` and concatenates the result, without the shell's word splitting. `None` if the
+    /// value of any part is unknown.
     pub(super) fn expand_parts(&self, parts: &[WordPart]) -> Option<ExpandedText> {
-        let mut joined = ExpandedText { text: String::new(), public: true };
+        let mut joined = ExpandedText { text: String::new(), is_public: true };
         for part in parts {
             match part {
                 WordPart::Text(text) => joined.text += text,
                 WordPart::Variable { name, default, .. } => {
                     let value = self.lookup(name, default.as_deref())?;
                     joined.text += &value.text;
-                    joined.public &= value.public;
+                    joined.is_public &= value.is_public;
                 }
                 WordPart::Dynamic => return None,
             }
@@ -102,7 +105,7 @@ impl<'a> ShellVariables<'a> {
         if word.source == "\"$@\"" {
             return Some(self.args.to_vec());
         }
-        let text = self.expand_parts(&word.parts).filter(|value| value.public)?.text;
+        let text = self.expand_parts(&word.parts).filter(|value| value.is_public)?.text;
         let is_split = word.parts.iter().any(|part| matches!(part, WordPart::Variable { quoted: false, .. }));
         if !is_split {
             return Some(vec![text]);

@@ -10,13 +10,13 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::{Account, PAGE, Users, WARDEN};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source::SourceFile;
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 
-const SHIPPED_UNIT: &str = "/lib/systemd/system/zeta-otto.service";
+const PERSONA_UNIT_TEMPLATE: &str = "/lib/systemd/system/zeta-otto.service";
 /// The longest persona name: systemd limits user names to 31 bytes, and an agent's user has the prefix `zeta-bft-`.
-const MAX_NAME: usize = 22;
+const MAX_PERSONA_NAME_LENGTH: usize = 22;
 
 /// The new members that lack a user, a home or a unit.
 #[derive(Debug, Default)]
@@ -25,10 +25,12 @@ pub(super) struct MissingAccounts {
     without_unit: Vec<String>,
 }
 
+/// Parses each file as TOML, and skips those that are invalid.
 fn parse_tables(sources: &[SourceFile]) -> impl Iterator<Item = Table> {
     sources.iter().filter_map(|source| source.text.parse().ok())
 }
 
+/// The name of each `[personas.NAME]` table in any of the files.
 pub(super) fn persona_names(sources: &[SourceFile]) -> BTreeSet<String> {
     let personas = parse_tables(sources).filter_map(|file| file.get("personas")?.as_table().cloned());
     personas.flat_map(|personas| personas.into_iter().map(|(name, _)| name)).collect()
@@ -36,7 +38,7 @@ pub(super) fn persona_names(sources: &[SourceFile]) -> BTreeSet<String> {
 
 /// Whether this node runs NixOS, which creates users and units itself.
 pub(super) fn is_nixos(paths: &Paths) -> bool {
-    ServiceManager::for_paths(paths) == ServiceManager::Systemd && platform().is_nixos()
+    ServiceManager::for_paths(paths) == ServiceManager::Systemd && current_platform().is_nixos()
 }
 
 fn home_directory(name: &str) -> PathBuf {
@@ -48,7 +50,8 @@ impl MissingAccounts {
     /// name that is reserved or too long.
     pub(super) fn find(paths: &Paths, sources: &[SourceFile], roster: &Roster) -> Result<Self, Failure> {
         let mut missing = Self::default();
-        if ServiceManager::for_paths(paths) == ServiceManager::Up || is_nixos(paths) || !systemctl::is_booted() {
+        if ServiceManager::for_paths(paths) == ServiceManager::Up || is_nixos(paths) || !systemctl::is_systemd_running()
+        {
             return Ok(missing);
         }
 
@@ -65,12 +68,12 @@ impl MissingAccounts {
             let is_reserved = matches!(&*name, "agents" | "fleet" | "page" | "post")
                 || name.starts_with("bft-")
                 || name.starts_with("guard-post-");
-            if is_reserved || name.len() > MAX_NAME {
+            if is_reserved || name.len() > MAX_PERSONA_NAME_LENGTH {
                 return Err(refusal(
                     format!(
                         "`{name}` cannot name a persona: its users or unit would clash with zeta-bft's own, or be too long"
                     ),
-                    format!("choose another name of at most {MAX_NAME} characters"),
+                    format!("choose another name of at most {MAX_PERSONA_NAME_LENGTH} characters"),
                 ));
             }
 
@@ -110,19 +113,21 @@ impl MissingAccounts {
         Users::Only(found)
     }
 
+    /// Whether `unit` is one of the missing persona units, which this change will write.
     pub(super) fn creates_unit(&self, unit: &str) -> bool {
         self.without_unit.iter().any(|name| unit == format!("zeta-{name}.service"))
     }
 
+    /// Describes what `create` would do, one line for each step.
     pub(super) fn describe_steps(&self) -> Vec<String> {
         let users = self.without_users.iter().map(|name| describe_user_creation(name));
         users.chain(self.without_unit.iter().map(|name| format!("write {}", unit_file_path(name)))).collect()
     }
 
     /// Creates the missing users, home directories and unit files.
-    pub(super) fn create(&self, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    pub(super) fn create(&self, print_line: &dyn Fn(&str)) -> Result<(), Failure> {
         for name in &self.without_users {
-            say(&describe_user_creation(name));
+            print_line(&describe_user_creation(name));
             let home = home_directory(name).display().to_string();
             let sysusers = format!(
                 "u zeta-bft-{name} - \"zeta-bft agent of {name}\"\nu zeta-{name} - \"Zeta persona {name}\" {home} /bin/bash\n"
@@ -135,8 +140,9 @@ impl MissingAccounts {
             systemctl::run_tool_blocking("systemd-tmpfiles", &["--create", &file])?;
         }
         for name in &self.without_unit {
-            say(&format!("write {}", unit_file_path(name)));
-            let shipped = Path::new(SHIPPED_UNIT);
+            print_line(&format!("write {}", unit_file_path(name)));
+            // The package's unit for the persona `otto` serves as the template.
+            let shipped = Path::new(PERSONA_UNIT_TEMPLATE);
             let text = files::read_text(shipped, files::SMALL_FILE).map_err(io_failure("read", shipped))?;
             write_if_absent(&unit_file_path(name), &text.replace("otto", name))?;
         }

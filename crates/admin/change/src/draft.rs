@@ -31,10 +31,10 @@ use zeta_bft_setup::activation::adoption_drop_in;
 /// The change that the operator requested.
 #[derive(Debug)]
 pub enum ChangeRequest {
-    Mode(Mode),
+    SetMode(Mode),
     Apply { restart_all: bool },
-    Add(NewMember),
-    Remove { name: PersonaId, q: Option<u32> },
+    AddMember(NewMember),
+    RemoveMember { name: PersonaId, q: Option<u32> },
     RotateKey(KeyOwner),
     Guard(NewSubject),
     Unguard(SubjectName),
@@ -70,10 +70,10 @@ pub struct NewMember {
 impl fmt::Display for ChangeRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Mode(mode) => write!(f, "mode {}", mode.as_str()),
+            Self::SetMode(mode) => write!(f, "mode {}", mode.as_str()),
             Self::Apply { .. } => f.write_str("apply"),
-            Self::Add(member) => write!(f, "member add {}", member.name),
-            Self::Remove { name, .. } => write!(f, "member remove {name}"),
+            Self::AddMember(member) => write!(f, "member add {}", member.name),
+            Self::RemoveMember { name, .. } => write!(f, "member remove {name}"),
             Self::RotateKey(owner) => write!(f, "rotate-key {owner}"),
             Self::Guard(subject) => write!(f, "guard {}", subject.unit),
             Self::Unguard(name) => write!(f, "guard --remove {name}"),
@@ -88,20 +88,25 @@ impl ChangeRequest {
             return Ok(());
         }
 
-        let sign = format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply_advice());
-        let quorum = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
+        let sign_advice =
+            format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply_config_advice());
+        let quorum_option = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
         let hint = match self {
             Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
-            Self::Mode(mode) => Platform::NixOs.set_mode_advice("zeta-bft", mode.as_str()),
-            Self::Add(NewMember { name, vendor, quorum: q, .. }) => {
+            Self::SetMode(mode) => Platform::NixOs.set_mode_advice("zeta-bft", mode.as_str()),
+            Self::AddMember(NewMember { name, vendor, quorum: q, .. }) => {
                 let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
-                format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
+                format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign_advice}", quorum_option(q))
             }
-            Self::Guard(subject) => format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply_advice()),
+            Self::Guard(subject) => {
+                format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply_config_advice())
+            }
             Self::Unguard(name) => {
-                format!("delete zeta.bft.subjects.\"{name}\" and {}", Platform::NixOs.apply_advice())
+                format!("delete zeta.bft.subjects.\"{name}\" and {}", Platform::NixOs.apply_config_advice())
             }
-            Self::Remove { name, q } => format!("set zeta.bft.enable.{name} = false;{} {sign}", quorum(q)),
+            Self::RemoveMember { name, q } => {
+                format!("set zeta.bft.enable.{name} = false;{} {sign_advice}", quorum_option(q))
+            }
         };
         Err(refusal("NixOS generates this node's configuration, so it is read-only", hint))
     }
@@ -112,37 +117,37 @@ pub(super) struct ChangeDraft {
     pub(super) settings: Settings,
     pub(super) roster: Arc<Roster>,
     pub(super) snapshot: ConfigSnapshot,
-    pub(super) accounts: MissingAccounts,
+    pub(super) missing_accounts: MissingAccounts,
     pub(super) writes: Vec<FileWrite>,
     pub(super) notes: Vec<String>,
     current_epoch: u64,
     /// A new operator key and its path. The key is written outside the transaction, because the path may be outside the
     /// node's directories.
-    operator_key: Option<(PathBuf, SigningKey)>,
+    new_operator_key: Option<(PathBuf, SigningKey)>,
 }
 
 impl ChangeDraft {
-    /// Works out the changes that `request` needs. Set `is_written` when resuming an interrupted run that already wrote
-    /// its files, so that a key is not rotated twice.
+    /// Works out and validates the configuration, keys and roster that `request` leads to, without writing them. Set
+    /// `is_written` when resuming an interrupted run that already wrote its files, so that a key is not rotated twice.
     pub(super) fn new(
         paths: &Paths,
         request: &ChangeRequest,
         is_written: bool,
         options: &ChangeOptions,
     ) -> Result<Self, Failure> {
-        let current = config::roster::load(&paths.roster(), &Proto)?;
-        let before = config::read_sources(paths)?;
-        check_readable(paths, &before)?;
-        config::check_syntax(&before)?;
+        let current_roster = config::roster::load(&paths.roster(), &Proto)?;
+        let old_sources = config::read_sources(paths)?;
+        check_world_readable(paths, &old_sources)?;
+        config::check_syntax(&old_sources)?;
 
-        let mut sources = before.clone();
+        let mut sources = old_sources.clone();
         let mut notes = Vec::new();
         // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
         // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
-        let edited = edit_sources(request, &mut sources, &current, paths, &mut notes)?;
+        let edit_description = edit_sources(request, &mut sources, &current_roster, paths, &mut notes)?;
 
-        let accounts = MissingAccounts::find(paths, &sources, &current)?;
-        let hint = if before.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
+        let accounts = MissingAccounts::find(paths, &sources, &current_roster)?;
+        let hint = if old_sources.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
             "nothing was changed; correct the file and run the command again"
         } else {
             "nothing was changed; this is the file as the command would have left it. Correct the command's options, or the file"
@@ -154,13 +159,13 @@ impl ChangeDraft {
             ChangeRequest::RotateKey(owner) if !is_written => Some(owner),
             _ => None,
         };
-        let next = roster::prepare_next(&settings, &current, rotated, options)?;
+        let next = roster::prepare_next_roster(&settings, &current_roster, rotated, options)?;
 
         let mut writes = Vec::new();
-        for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
+        for (old, new) in old_sources.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
             if ServiceManager::for_paths(paths) == ServiceManager::Up
-                && path.ends_with(zeta_bft_up::directory::RUN_OVERRIDE)
+                && path.ends_with(zeta_bft_up::directory::RUN_OVERRIDE_FILE)
             {
                 return Err(refusal(
                     "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
@@ -170,9 +175,14 @@ impl ChangeDraft {
 
             let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(io_failure("read", path))?;
             // Keep the file's byte order mark, if it has one.
-            let mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
-            let text = format!("{mark}{}", new.text);
-            writes.push(FileWrite::new(path, text.as_bytes(), 0o644, format!("edit {}: {edited}", old.name))?);
+            let byte_order_mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
+            let text = format!("{byte_order_mark}{}", new.text);
+            writes.push(FileWrite::new(
+                path,
+                text.as_bytes(),
+                0o644,
+                format!("edit {}: {edit_description}", old.name),
+            )?);
         }
 
         writes.extend(next.writes);
@@ -182,7 +192,7 @@ impl ChangeDraft {
         }
 
         let vendors = next.roster.vendors().len();
-        if vendors >= 5 && next.roster.q() < 3 && current.vendors().len() < vendors {
+        if vendors >= 5 && next.roster.q() < 3 && current_roster.vendors().len() < vendors {
             notes.push(format!(
                 "with {vendors} vendors, q = 3 is safer than q = {}: two faulty vendors could not cause a repair. Repeat \
                  `member add` with `--quorum 3`, or set q = 3 and run `zeta-bft apply`",
@@ -192,11 +202,11 @@ impl ChangeDraft {
 
         Ok(Self {
             snapshot: ConfigSnapshot::new(&sources, &settings, next.roster.digest()),
-            current_epoch: current.epoch(),
+            current_epoch: current_roster.epoch(),
             roster: next.roster,
-            operator_key: next.operator_key,
+            new_operator_key: next.new_operator_key,
             settings,
-            accounts,
+            missing_accounts: accounts,
             writes,
             notes,
         })
@@ -208,16 +218,17 @@ impl ChangeDraft {
 
     /// Describes each planned write in one line.
     pub(super) fn describe_steps(&self) -> Vec<String> {
-        let key = self.operator_key.iter().map(|(path, _)| format!("write a new operator key to {}", path.display()));
+        let key =
+            self.new_operator_key.iter().map(|(path, _)| format!("write a new operator key to {}", path.display()));
         let writes = self.writes.iter().map(|write| write.description.clone());
-        self.accounts.describe_steps().into_iter().chain(key).chain(writes).collect()
+        self.missing_accounts.describe_steps().into_iter().chain(key).chain(writes).collect()
     }
 
     /// Creates the users, units and operator key that the new files refer to. This alone does not affect the committee.
-    pub(super) fn create_prerequisites(&self, say: &dyn Fn(&str)) -> Result<(), Failure> {
-        self.accounts.create(say)?;
-        if let Some((path, key)) = &self.operator_key {
-            say(&format!("write a new operator key to {}", path.display()));
+    pub(super) fn create_prerequisites(&self, print_line: &dyn Fn(&str)) -> Result<(), Failure> {
+        self.missing_accounts.create(print_line)?;
+        if let Some((path, key)) = &self.new_operator_key {
+            print_line(&format!("write a new operator key to {}", path.display()));
             keys::save(path, key)?;
         }
         Ok(())
@@ -235,11 +246,11 @@ impl ChangeDraft {
 
 /// Checks that an installed node's configuration is world-readable. Otherwise this command, which runs as root, would
 /// accept files that the unprivileged daemons cannot load.
-fn check_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), Failure> {
+fn check_world_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), Failure> {
     let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
-    for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
+    for (path, needed_bits, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
         if ServiceManager::for_paths(paths) == ServiceManager::Systemd
-            && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed)
+            && path.metadata().is_ok_and(|meta| meta.mode() & needed_bits != needed_bits)
         {
             let problem = format!("{} is not world-readable, so the daemons could not load it", path.display());
             let hint =
@@ -260,14 +271,14 @@ fn edit_sources(
 ) -> Result<String, Failure> {
     let (mut edits, q) = match request {
         ChangeRequest::Apply { .. } | ChangeRequest::RotateKey(_) => return Ok(String::new()),
-        ChangeRequest::Mode(mode) => {
+        ChangeRequest::SetMode(mode) => {
             edit::set_top_level_key(sources, "mode", &mode.as_str().into())?;
             return Ok(format!("mode = \"{}\"", mode.as_str()));
         }
         ChangeRequest::Guard(subject) => return subject.add_to_sources(sources),
         ChangeRequest::Unguard(name) => return super::subject::comment_out_subject(name, sources),
-        ChangeRequest::Add(member) => (add_member(member, sources, paths)?, &member.quorum),
-        ChangeRequest::Remove { name, q } => (remove_member(name, *q, sources, roster, paths, notes)?, q),
+        ChangeRequest::AddMember(member) => (add_member(member, sources, paths)?, &member.quorum),
+        ChangeRequest::RemoveMember { name, q } => (remove_member(name, *q, sources, roster, paths, notes)?, q),
     };
     if let Some(q) = q {
         edit::set_top_level_key(sources, "q", &i64::from(*q).into())?;
@@ -318,6 +329,7 @@ fn add_member(member: &NewMember, sources: &mut [SourceFile], paths: &Paths) -> 
         }
     }
 
+    // A persona that uses a preset gets the defaults for writing reports, and the usual repair steps.
     if keys.iter().all(|(key, _)| *key != "command") {
         keys.push(("prompt", brief::REPORT_PROMPT.into()));
         keys.push(("brief", true.into()));
@@ -350,11 +362,11 @@ fn remove_member(
         return Err(roster::unknown_member_error(persona, roster));
     }
 
-    check_removal(persona, q, sources, roster)?;
-    let shipped = format!("zeta-{name}.service");
+    check_enough_vendors_remain(persona, q, sources, roster)?;
+    let packaged_unit = format!("zeta-{name}.service");
     let unit = configured_value(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd
-        && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists()
+        && adoption_drop_in(unit.as_deref().unwrap_or(&packaged_unit)).exists()
     {
         return Err(refusal(
             format!("{name} runs in a unit of yours that was adopted"),
@@ -363,24 +375,30 @@ fn remove_member(
     }
 
     if let Some(unit) = unit
-        && unit != shipped
+        && unit != packaged_unit
         && ServiceManager::for_paths(paths) == ServiceManager::Systemd
     {
         notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
     }
 
     for source in sources {
-        edit::comment_out(source, &["personas", name])?;
-        edit::comment_out(source, &["subjects", &format!("{name}/agent")])?;
-        edit::comment_out(source, &["tcp", name])?;
+        edit::comment_out_table(source, &["personas", name])?;
+        edit::comment_out_table(source, &["subjects", &format!("{name}/agent")])?;
+        edit::comment_out_table(source, &["tcp", name])?;
     }
 
     notes.push(format!("{name}'s key, user, home, memory and receipts are kept"));
     Ok(vec![format!("comment out {name}'s settings")])
 }
 
-/// Refuses to remove `persona` if the remaining vendors would be too few for `f` and `q`.
-fn check_removal(persona: &PersonaId, q: Option<u32>, sources: &[SourceFile], roster: &Roster) -> Result<(), Failure> {
+/// Refuses to remove `persona` if the remaining vendors would be too few for `f` (the faulty vendors tolerated) and `q`
+/// (the quorum). If given, `q` replaces the configured quorum.
+fn check_enough_vendors_remain(
+    persona: &PersonaId,
+    q: Option<u32>,
+    sources: &[SourceFile],
+    roster: &Roster,
+) -> Result<(), Failure> {
     let number = |key| configured_value(sources, &[key]).and_then(|value| u32::try_from(value.as_integer()?).ok());
     let f = number("f").unwrap_or(1);
     let q = q.or_else(|| number("q")).unwrap_or(f.saturating_add(1));

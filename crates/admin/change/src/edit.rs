@@ -11,6 +11,7 @@ use zeta_bft_settings::toml_source::SourceFile;
 
 /// Sets a top-level key in the last file that has the key. If no file has it, inserts it above the required key `mode`.
 pub(super) fn set_top_level_key(sources: &mut [SourceFile], key: &str, value: &Value) -> Result<(), Failure> {
+    // The file to edit, the bytes to replace in it (none for an insertion), and their replacement.
     let (index, span, text) = match (locate_value(sources, key), locate_value(sources, "mode")) {
         (Some((index, span)), _) => (index, span, value.to_string()),
         (None, Some((index, mode))) => {
@@ -29,7 +30,7 @@ pub(super) fn set_top_level_key(sources: &mut [SourceFile], key: &str, value: &V
 
     let mut edited = source.text.clone();
     edited.replace_range(span, &text);
-    verify_and_store(source, edited, expected)
+    replace_text_if_expected(source, edited, expected)
 }
 
 /// The index of the last file that has the top-level `key`, and the byte range of the key's value in that file.
@@ -43,13 +44,13 @@ fn locate_value(sources: &[SourceFile], key: &str) -> Option<(usize, Range<usize
 
 /// Appends the table at `path`, such as `[personas.NAME]`, with these keys.
 pub(super) fn add_table(source: &mut SourceFile, path: &[&str], keys: &[(&str, Value)]) -> Result<(), Failure> {
-    let end = line_ending(&source.text);
+    let newline = line_ending(&source.text);
     let mut edited = source.text.clone();
     if !edited.ends_with('\n') {
-        edited += end;
+        edited += newline;
     }
-    edited += &format!("{end}{}{end}", table_header(path));
-    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {}{end}", format_on_one_line(value))));
+    edited += &format!("{newline}{}{newline}", table_header(path));
+    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {}{newline}", format_on_one_line(value))));
 
     let mut expected = parse_table(source)?;
     let table = path
@@ -58,7 +59,7 @@ pub(super) fn add_table(source: &mut SourceFile, path: &[&str], keys: &[(&str, V
     if let Some(table) = table {
         table.extend(keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
     }
-    verify_and_store(source, edited, expected)
+    replace_text_if_expected(source, edited, expected)
 }
 
 /// The header of the table at `path`, whose keys are valid names.
@@ -83,8 +84,9 @@ pub(super) fn configured_value(sources: &[SourceFile], path: &[&str]) -> Option<
     })
 }
 
-/// Turns everything under `path` into comments, so that the settings are not lost.
-pub(super) fn comment_out(source: &mut SourceFile, path: &[&str]) -> Result<(), Failure> {
+/// Turns the table at `path`, such as `["personas", NAME]`, into comments, so that its settings are not lost. Does
+/// nothing if `source` has no such table.
+pub(super) fn comment_out_table(source: &mut SourceFile, path: &[&str]) -> Result<(), Failure> {
     let Some((name, tables)) = path.split_last() else { return Ok(()) };
     let mut expected = parse_table(source)?;
     let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());
@@ -110,7 +112,7 @@ pub(super) fn comment_out(source: &mut SourceFile, path: &[&str]) -> Result<(), 
         edited += line;
         start = end;
     }
-    verify_and_store(source, edited, expected)
+    replace_text_if_expected(source, edited, expected)
 }
 
 /// Collects the byte ranges that define `value`. A table's span covers only its header, so its keys are visited too.
@@ -131,7 +133,7 @@ fn parse_table(source: &SourceFile) -> Result<Table, Failure> {
 }
 
 /// Replaces the text of `source` with `edited`, but only if that parses to the `expected` values.
-fn verify_and_store(source: &mut SourceFile, edited: String, mut expected: Table) -> Result<(), Failure> {
+fn replace_text_if_expected(source: &mut SourceFile, edited: String, mut expected: Table) -> Result<(), Failure> {
     let mut found: Option<Table> = edited.parse().ok();
     if let Some(table) = &mut found {
         drop_empty_tables(table);
@@ -155,8 +157,9 @@ fn drop_empty_tables(table: &mut Table) {
     table.retain(|_, value| value.as_table().is_none_or(|table| !table.is_empty()));
 }
 
-fn line_start(text: &str, at: usize) -> usize {
-    text[..at].rfind('\n').map_or(0, |newline| newline + 1)
+/// The byte offset at which the line that contains `offset` starts.
+fn line_start(text: &str, offset: usize) -> usize {
+    text[..offset].rfind('\n').map_or(0, |newline| newline + 1)
 }
 
 fn line_ending(text: &str) -> &'static str {

@@ -26,7 +26,7 @@ mod wait;
 pub use draft::{ChangeRequest, NewMember};
 pub use roster::KeyOwner;
 pub use subject::{NewProbe, NewSubject};
-pub use transaction::{lock, unfinished_command};
+pub use transaction::{lock_for_change, unfinished_command};
 
 use committee::RunningCommittee;
 use draft::ChangeDraft;
@@ -34,7 +34,7 @@ use plan::RolloutPlan;
 use services::DaemonControl;
 use std::path::PathBuf;
 use std::time::Duration;
-use transaction::Transaction;
+use transaction::ChangeTransaction;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_setup::agent_sandbox;
@@ -77,30 +77,37 @@ fn io_failure(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error)
     }
 }
 
-/// Carries out `request`, or with `dry_run` lists its steps. `say` gets each line of output.
-pub fn run(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions, say: &dyn Fn(&str)) -> Result<(), Failure> {
+/// Carries out `request`, or with `--dry-run` lists its steps. `print_line` gets each line of output.
+pub fn run(
+    paths: &Paths,
+    request: &ChangeRequest,
+    options: &ChangeOptions,
+    print_line: &dyn Fn(&str),
+) -> Result<(), Failure> {
     request.refuse_on_nixos(paths)?;
     zeta_bft_config::roster::read_envelope(&paths.roster())?;
-    let _lock = lock(paths)?;
+    let _lock = lock_for_change(paths)?;
 
     if !options.dry_run
         && let Err(error) = sync_configuration(paths)
     {
-        say(&format!("note: cannot sync the configuration to disk, so a power cut could lose recent edits: {error}"));
+        print_line(&format!(
+            "note: cannot sync the configuration to disk, so a power cut could lose recent edits: {error}"
+        ));
     }
 
-    if run_locked(paths, request, options, say)? == ChangeOutcome::OnlyCleanedUp {
-        say("that rotation was already in force; replacing the key again");
-        run_locked(paths, request, options, say)?;
+    if run_locked(paths, request, options, print_line)? == ChangeOutcome::OnlyCleanedUp {
+        print_line("that rotation was already in force; replacing the key again");
+        run_locked(paths, request, options, print_line)?;
     }
 
     // The executor normally saves the last valid configuration as a fallback. Save it here too, because the executor
     // may be stopped.
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd
         && !options.dry_run
-        && let Err(error) = zeta_bft_config::fallback::save(paths)
+        && let Err(error) = zeta_bft_config::fallback::save_last_valid_copy(paths)
     {
-        say(&format!("note: an invalid edit would not fall back to this configuration: {error}"));
+        print_line(&format!("note: an invalid edit would not fall back to this configuration: {error}"));
     }
     Ok(())
 }
@@ -140,26 +147,28 @@ fn run_locked(
     paths: &Paths,
     request: &ChangeRequest,
     options: &ChangeOptions,
-    say: &dyn Fn(&str),
+    print_line: &dyn Fn(&str),
 ) -> Result<ChangeOutcome, Failure> {
-    let interrupted = Transaction::load_interrupted(paths)?;
+    let interrupted = ChangeTransaction::load_interrupted(paths)?;
     if let Some(earlier) = &interrupted {
-        say(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
+        print_line(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
         if options.dry_run && !earlier.is_written() {
-            say("dry run: its remaining files would be written first. The other steps can be listed only after that");
+            print_line(
+                "dry run: its remaining files would be written first. The other steps can be listed only after that",
+            );
             return Ok(ChangeOutcome::Done);
         }
         if !options.dry_run {
-            earlier.write_files(paths, say)?;
+            earlier.write_files(paths, print_line)?;
         }
     }
 
     // Resume an interrupted rotation instead of replacing the key a second time.
     let is_same_command = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string());
-    let repeated = is_same_command && may_resume(paths, request, options);
-    let draft = ChangeDraft::new(paths, request, repeated, options)?;
+    let resumes_same_request = is_same_command && may_resume(paths, request, options);
+    let draft = ChangeDraft::new(paths, request, resumes_same_request, options)?;
     let services = DaemonControl::detect(paths, &draft.settings)?;
-    let committee = RunningCommittee { paths, services: &services, request, options, say };
+    let committee = RunningCommittee { paths, services: &services, request, options, print_line };
     if matches!(request, ChangeRequest::Guard(_) | ChangeRequest::Unguard(_))
         && interrupted.is_none()
         && !options.dry_run
@@ -167,16 +176,18 @@ fn run_locked(
         preflight::refuse_pending_edit(&committee, &draft.settings)?;
     }
     if let ChangeRequest::Guard(subject) = request {
-        preflight::try_probe(&draft.settings, &subject.name, say)?;
+        preflight::try_probe(&draft.settings, &subject.name, print_line)?;
     }
 
     let plan = RolloutPlan::new(&draft, &committee)?;
     if !plan.steps.is_empty() {
-        committee.check_ready(&draft, interrupted.is_some(), &plan.new_units())?;
+        committee.check_daemons_available(&draft, interrupted.is_some(), &plan.new_units())?;
     }
     let generates_key = matches!(request, ChangeRequest::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
-    let rotation_was_complete =
-        generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
+    let rotation_was_complete = generates_key
+        && resumes_same_request
+        && plan.steps.is_empty()
+        && interrupted.as_ref().is_some_and(ChangeTransaction::is_written);
 
     let mut steps = draft.describe_steps();
     if agent_sandbox::is_outdated(&draft.settings) {
@@ -184,30 +195,35 @@ fn run_locked(
     }
     steps.extend(plan.steps.iter().map(ToString::to_string));
 
-    let finish = |plan: &RolloutPlan, last_line: &str| {
-        draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
-        say(last_line);
+    let print_notes_and = |plan: &RolloutPlan, last_line: &str| {
+        draft.notes.iter().chain(&plan.notes).for_each(|note| print_line(&format!("note: {note}")));
+        print_line(last_line);
     };
 
     if options.dry_run {
-        steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
-        finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
+        steps.iter().enumerate().for_each(|(index, step)| print_line(&format!("{:>2}. {step}", index + 1)));
+        print_notes_and(
+            &plan,
+            if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" },
+        );
         return Ok(ChangeOutcome::Done);
     }
 
     if steps.is_empty() && interrupted.is_none() {
-        finish(&plan, &format!("nothing to do: {}", draft.summary()));
+        print_notes_and(&plan, &format!("nothing to do: {}", draft.summary()));
         return Ok(ChangeOutcome::Done);
     }
 
     if !plan.steps.is_empty() && draft.changes_roster() {
         committee.await_repairs(&draft)?;
     }
-    draft.create_prerequisites(say)?;
-    Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write_files(paths, say)?;
+    draft.create_prerequisites(print_line)?;
+    ChangeTransaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?
+        .write_files(paths, print_line)?;
 
     // Plan again: new units and users now exist, and a daemon may have restarted meanwhile.
-    let draft = ChangeDraft::new(paths, request, true, options)?;
+    let is_written = true;
+    let draft = ChangeDraft::new(paths, request, is_written, options)?;
     if !draft.writes.is_empty() {
         return Err(refusal("the configuration changed while this command was running", "run it again"));
     }
@@ -221,14 +237,14 @@ fn run_locked(
     }
 
     rollout::run(&plan, &draft, &committee, interrupted.is_some())?;
-    Transaction::end(paths)?;
+    ChangeTransaction::end(paths)?;
 
     if rotation_was_complete {
         return Ok(ChangeOutcome::OnlyCleanedUp);
     }
-    if generates_key && repeated {
-        say("note: the new key is the one that the interrupted run generated");
+    if generates_key && resumes_same_request {
+        print_line("note: the new key is the one that the interrupted run generated");
     }
-    finish(&plan, &format!("done: {}", draft.summary()));
+    print_notes_and(&plan, &format!("done: {}", draft.summary()));
     Ok(ChangeOutcome::Done)
 }

@@ -13,7 +13,7 @@ use super::accounts::is_nixos;
 use super::committee::{self, RunningCommittee};
 use super::draft::{ChangeDraft, ChangeRequest};
 use super::roster::{KeyOwner, former_members};
-use super::services::{DaemonControl, DaemonState, RunningManager};
+use super::services::{DaemonControl, DaemonState, RunningServiceManager};
 use super::{Failure, refusal};
 use std::fmt;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -32,12 +32,12 @@ const MOVE_HOLD_HINT: &str = "keep the old name until the hold ends. Or move the
 
 #[derive(Debug)]
 pub(super) enum RolloutStep {
-    /// Restarts a daemon. `outdated` is the pid to replace; `None` if the daemon is already restarting.
-    Restart { daemon: Daemon, outdated: Option<u32> },
+    /// Restarts a daemon. `outdated_pid` is the process to replace; `None` if the daemon is already restarting.
+    Restart { daemon: Daemon, outdated_pid: Option<u32> },
     /// Stops and disables a daemon that is no longer configured.
-    Remove(Daemon),
+    RemoveDaemon(Daemon),
     /// Enables a new unit, and also starts it if `start` is set.
-    Add { unit: String, start: bool },
+    AddUnit { unit: String, start: bool },
     /// Leaves a new unit for the operator to enable. The unit is recorded as known, so that later configuration changes
     /// do not enable it either.
     LeaveDisabled(String),
@@ -46,7 +46,7 @@ pub(super) enum RolloutStep {
 impl RolloutStep {
     /// The wrapper or guard post that this step stops, and whose running tick it would therefore end.
     pub(super) fn ticking_daemon(&self) -> Option<&Daemon> {
-        let (Self::Restart { daemon, .. } | Self::Remove(daemon)) = self else { return None };
+        let (Self::Restart { daemon, .. } | Self::RemoveDaemon(daemon)) = self else { return None };
         match daemon {
             Daemon::Wrapper(_) | Daemon::Post(_) => Some(daemon),
             _ => None,
@@ -59,14 +59,15 @@ impl fmt::Display for RolloutStep {
         let when = if self.ticking_daemon().is_some() { " between two ticks" } else { "" };
         match self {
             Self::Restart { daemon, .. } => write!(f, "restart {daemon}{when}"),
-            Self::Remove(daemon) => write!(f, "stop {daemon}{when}"),
-            Self::Add { unit, start: true } => write!(f, "start {unit}"),
-            Self::Add { unit, start: false } => write!(f, "enable {unit}"),
+            Self::RemoveDaemon(daemon) => write!(f, "stop {daemon}{when}"),
+            Self::AddUnit { unit, start: true } => write!(f, "start {unit}"),
+            Self::AddUnit { unit, start: false } => write!(f, "enable {unit}"),
             Self::LeaveDisabled(unit) => write!(f, "leave {unit} disabled"),
         }
     }
 }
 
+/// The steps that bring the running daemons in line with a change, in order, and notes for the operator.
 #[derive(Debug, Default)]
 pub(super) struct RolloutPlan {
     pub(super) steps: Vec<RolloutStep>,
@@ -78,16 +79,16 @@ impl RolloutPlan {
     pub(super) fn new(draft: &ChangeDraft, committee: &RunningCommittee<'_>) -> Result<Self, Failure> {
         let mut plan = Self::default();
         let RunningCommittee { services, request, .. } = *committee;
-        if services.manager == RunningManager::Absent {
+        if services.manager == RunningServiceManager::Absent {
             plan.notes.push("the committee is not running; it will use these settings when it starts".into());
             return Ok(plan);
         }
 
-        let view = committee::query_view(committee.paths);
+        let view = committee::query_quorum_view(committee.paths);
         refuse_posts_toggle(draft, view.as_ref(), services)?;
         if let Some(problem) = view.as_ref().and_then(|view| describe_lost_hold(draft, view)) {
             // Turning repairs off must always be possible.
-            if !matches!(request, ChangeRequest::Mode(Mode::Observe)) {
+            if !matches!(request, ChangeRequest::SetMode(Mode::Observe)) {
                 return Err(refusal(format!("{problem}. Nothing was changed"), MOVE_HOLD_HINT));
             }
             plan.notes.push(problem);
@@ -95,13 +96,13 @@ impl RolloutPlan {
 
         let removed = removed_daemons(draft, committee)?;
         let (removed_last, removed_first): (Vec<_>, Vec<_>) =
-            removed.into_iter().map(RolloutStep::Remove).partition(|step| step.ticking_daemon().is_some());
+            removed.into_iter().map(RolloutStep::RemoveDaemon).partition(|step| step.ticking_daemon().is_some());
         plan.steps.extend(removed_first);
-        plan.add_new_units(draft, services, request)?;
+        plan.add_steps_for_new_units(draft, services, request)?;
 
         let personas = || draft.settings.personas.keys().cloned();
         let is_live = |persona: &PersonaId| {
-            view.as_ref().and_then(|view| committee::persona_view(view, persona)).is_some_and(|seen| seen.live)
+            view.as_ref().and_then(|view| committee::persona_view(view, persona)).is_some_and(|member| member.live)
         };
         let mut agents: Vec<_> = personas().collect();
         // Sort the agents so that those that are already down restart first, because restarting them costs no votes.
@@ -112,7 +113,7 @@ impl RolloutPlan {
         let same_roster = view.as_ref().is_some_and(|view| view.roster_epoch == draft.roster.epoch());
         // Normally restart one agent before the warden, to try out the new settings. Skip that when switching to
         // observe mode, because turning repairs off must not depend on an agent.
-        let stops_repairs = matches!(request, ChangeRequest::Mode(Mode::Observe));
+        let stops_repairs = matches!(request, ChangeRequest::SetMode(Mode::Observe));
         // Also skip it if an absent voter returns, because the old warden would refuse that voter's agent.
         let adds_voter = view.as_ref().is_some_and(|view| personas().any(|name| is_absent_voter(view, name.as_str())));
         let mut agents = agents.into_iter();
@@ -124,7 +125,7 @@ impl RolloutPlan {
 
         let runs_fleet = matches!(services.read_state(&Daemon::Fleet)?, DaemonState::Running { .. });
         let may_restart_fleet =
-            runs_fleet && (draft.settings.fleet.is_some() || services.manager == RunningManager::Systemd);
+            runs_fleet && (draft.settings.fleet.is_some() || services.manager == RunningServiceManager::Systemd);
         let fleet = may_restart_fleet.then_some(Daemon::Fleet);
         let posts = (1..=layout::count_posts(&draft.settings.policy)).map(Daemon::Post);
         let rest = fleet.into_iter().chain(personas().map(Daemon::Wrapper)).chain(posts);
@@ -132,7 +133,7 @@ impl RolloutPlan {
         plan.steps.extend(rest.into_iter().chain(removed_last));
 
         if let (ChangeRequest::RotateKey(KeyOwner::Persona(name)), Some(view)) = (request, &view)
-            && committee::persona_view(view, name).is_some_and(|seen| seen.quarantined)
+            && committee::persona_view(view, name).is_some_and(|member| member.quarantined)
         {
             plan.notes
                 .push(format!("{name} is still quarantined; end that with `zeta-bft readmit {name} --reason TEXT`"));
@@ -149,18 +150,18 @@ impl RolloutPlan {
         view: Option<&QuorumView>,
     ) -> Result<Vec<RolloutStep>, Failure> {
         let mut steps = self.restart_steps([Daemon::Warden], draft, committee)?;
-        if committee.services.manager != RunningManager::Systemd {
+        if committee.services.manager != RunningServiceManager::Systemd {
             return Ok(steps);
         }
 
         let restarts_warden = !steps.is_empty();
         match committee.services.read_state(&Daemon::Executor)? {
             DaemonState::Running { pid }
-                if restarts_warden || committee.is_outdated(&Daemon::Executor, pid, draft)? =>
+                if restarts_warden || committee.runs_outdated_settings(&Daemon::Executor, pid, draft)? =>
             {
-                let acts = view.is_some_and(|view| view.mode == Mode::Act);
-                let index = if acts { steps.len() } else { 0 };
-                steps.insert(index, RolloutStep::Restart { daemon: Daemon::Executor, outdated: Some(pid) });
+                let is_act_mode = view.is_some_and(|view| view.mode == Mode::Act);
+                let index = if is_act_mode { steps.len() } else { 0 };
+                steps.insert(index, RolloutStep::Restart { daemon: Daemon::Executor, outdated_pid: Some(pid) });
             }
             DaemonState::Protected(why) => {
                 self.notes.push(format!("{} is not restarted, because {why}", Daemon::Executor))
@@ -173,7 +174,7 @@ impl RolloutPlan {
     /// The units that this plan starts for the first time.
     pub(super) fn new_units(&self) -> Vec<&str> {
         let units = self.steps.iter().filter_map(|step| match step {
-            RolloutStep::Add { unit, start: true } => Some(unit.as_str()),
+            RolloutStep::AddUnit { unit, start: true } => Some(unit.as_str()),
             _ => None,
         });
         units.collect()
@@ -192,20 +193,23 @@ impl RolloutPlan {
         let restart_all = matches!(committee.request, ChangeRequest::Apply { restart_all: true });
         for daemon in daemons {
             let unit = committee.services.unit_name(&daemon);
-            let is_new = |step: &RolloutStep| matches!(step, RolloutStep::Add { unit: new, .. } | RolloutStep::LeaveDisabled(new) if *new == unit);
+            let is_new = |step: &RolloutStep| matches!(step, RolloutStep::AddUnit { unit: new, .. } | RolloutStep::LeaveDisabled(new) if *new == unit);
             let has_old_sandbox = matches!(daemon, Daemon::Agent(_)) && agent_sandbox::is_outdated(&draft.settings);
             // Only `apply` finishes an upgrade, so that `mode observe`, for example, does not wait for ticks.
             let has_old_version = matches!(committee.request, ChangeRequest::Apply { .. })
-                && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
+                && loaded::read_stamp(committee.paths, &daemon)
+                    .is_some_and(|loaded| loaded.is_old_version(committee.paths));
             let must_restart = restart_all || has_old_sandbox || has_old_version;
             let stays_stopped = matches!(&daemon, Daemon::Wrapper(name) if stopped_persona_marker(committee.paths, name.as_str()).exists());
 
             match committee.services.read_state(&daemon)? {
-                DaemonState::Running { pid } if must_restart || committee.is_outdated(&daemon, pid, draft)? => {
-                    steps.push(RolloutStep::Restart { daemon, outdated: Some(pid) });
+                DaemonState::Running { pid }
+                    if must_restart || committee.runs_outdated_settings(&daemon, pid, draft)? =>
+                {
+                    steps.push(RolloutStep::Restart { daemon, outdated_pid: Some(pid) });
                 }
-                DaemonState::Changing if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {
-                    steps.push(RolloutStep::Restart { daemon, outdated: None });
+                DaemonState::StartingOrStopping if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {
+                    steps.push(RolloutStep::Restart { daemon, outdated_pid: None });
                 }
                 DaemonState::Stopped if !self.steps.iter().any(is_new) && !stays_stopped => {
                     self.notes.push(format!(
@@ -213,29 +217,29 @@ impl RolloutPlan {
                     ));
                 }
                 DaemonState::Protected(why) => self.notes.push(format!("{daemon} is not restarted, because {why}")),
-                DaemonState::Running { .. } | DaemonState::Changing | DaemonState::Stopped => {}
+                DaemonState::Running { .. } | DaemonState::StartingOrStopping | DaemonState::Stopped => {}
             }
         }
         Ok(steps)
     }
 
     /// Adds a step for each configured unit that the service manager does not know or has never enabled.
-    fn add_new_units(
+    fn add_steps_for_new_units(
         &mut self,
         draft: &ChangeDraft,
         services: &DaemonControl,
         request: &ChangeRequest,
     ) -> Result<(), Failure> {
         let settings = &draft.settings;
-        if services.manager == RunningManager::Up {
-            let known = services.up_units()?;
+        if services.manager == RunningServiceManager::Up {
+            let known = services.list_up_units()?;
             let members =
                 settings.personas.keys().flat_map(|name| [Daemon::Wrapper(name.clone()), Daemon::Agent(name.clone())]);
             let posts = (1..=layout::count_posts(&settings.policy)).map(Daemon::Post);
             let fleet = settings.fleet.is_some().then_some(Daemon::Fleet);
             let units = members.chain(posts).chain(fleet).map(|daemon| services.unit_name(&daemon));
             let new = units.filter(|unit| known.iter().all(|known| known.name != *unit));
-            self.steps.extend(new.map(|unit| RolloutStep::Add { unit, start: true }));
+            self.steps.extend(new.map(|unit| RolloutStep::AddUnit { unit, start: true }));
             return Ok(());
         }
 
@@ -255,7 +259,7 @@ impl RolloutPlan {
             UnitStatus::read,
         )?;
         let (created, missing): (Vec<_>, Vec<_>) =
-            found.missing.into_iter().partition(|unit| draft.accounts.creates_unit(unit));
+            found.missing.into_iter().partition(|unit| draft.missing_accounts.creates_unit(unit));
         self.notes.extend(
             missing.iter().map(|unit| format!("unit {unit} does not exist; install it, then run `zeta-bft apply`")),
         );
@@ -269,7 +273,7 @@ impl RolloutPlan {
                 ));
                 self.steps.push(RolloutStep::LeaveDisabled(unit));
             } else {
-                self.steps.push(RolloutStep::Add { unit, start: target.is_started() });
+                self.steps.push(RolloutStep::AddUnit { unit, start: target.is_started() });
             }
         }
 
@@ -280,7 +284,7 @@ impl RolloutPlan {
 /// The reason, if any, to leave a new persona stopped. A persona without its CLI would fail, trigger useless repairs
 /// and page.
 fn reason_to_leave_stopped(draft: &ChangeDraft, persona: &PersonaId, request: &ChangeRequest) -> Option<String> {
-    if matches!(request, ChangeRequest::Add(member) if member.no_start && member.name == *persona) {
+    if matches!(request, ChangeRequest::AddMember(member) if member.no_start && member.name == *persona) {
         return Some(format!("{persona} is not started (--no-start)"));
     }
 
@@ -305,8 +309,8 @@ fn removed_daemons(draft: &ChangeDraft, committee: &RunningCommittee<'_>) -> Res
     let posts = (layout::count_posts(&draft.settings.policy) + 1..=layout::MAX_POSTS).map(Daemon::Post);
     let candidates = posts.chain(former);
 
-    if services.manager == RunningManager::Up {
-        let known = services.up_units()?;
+    if services.manager == RunningServiceManager::Up {
+        let known = services.list_up_units()?;
         let candidates = candidates.chain(draft.settings.fleet.is_none().then_some(Daemon::Fleet));
         return Ok(candidates
             .filter(|daemon| known.iter().any(|unit| unit.name == services.unit_name(daemon)))
@@ -357,7 +361,7 @@ fn refuse_posts_toggle(
     services: &DaemonControl,
 ) -> Result<(), Failure> {
     let Some(view) = view else { return Ok(()) };
-    let wanted = layout::count_posts(&draft.settings.policy) > 0;
+    let wants_posts = layout::count_posts(&draft.settings.policy) > 0;
     let first_post = layout::post_subject(1);
     let has_posts_now = view.subjects.iter().any(|subject| subject.name == first_post.as_str());
     if has_posts_now == draft.settings.policy.subject(&first_post).is_some() {
@@ -365,9 +369,9 @@ fn refuse_posts_toggle(
     }
 
     Err(refusal(
-        format!("guard posts cannot be turned {} while the committee runs", if wanted { "on" } else { "off" }),
+        format!("guard posts cannot be turned {} while the committee runs", if wants_posts { "on" } else { "off" }),
         match services.manager {
-            RunningManager::Up => "restart `zeta-bft up`",
+            RunningServiceManager::Up => "restart `zeta-bft up`",
             _ => {
                 "run `systemctl stop zeta-bft.target`, `zeta-bft apply`, then `systemctl start zeta-bft.target`; that also \
                   starts any persona that you have stopped but not disabled"

@@ -22,7 +22,7 @@ pub(super) fn refuse_pending_edit(committee: &RunningCommittee<'_>, settings: &S
     );
     let is_outdated = |agent: Daemon| {
         let Ok(DaemonState::Running { pid }) = committee.services.read_state(&agent) else { return false };
-        loaded::read(paths, &agent)
+        loaded::read_stamp(paths, &agent)
             .is_some_and(|loaded| loaded.pid == pid && on_disk.requires_restart(&loaded, &agent, paths))
     };
 
@@ -36,14 +36,14 @@ pub(super) fn refuse_pending_edit(committee: &RunningCommittee<'_>, settings: &S
 }
 
 /// Runs the subject's probe once in the agents' sandbox. Refuses a probe that fails there or that another unit answers.
-pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn(&str)) -> Result<(), Failure> {
+pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, print_line: &dyn Fn(&str)) -> Result<(), Failure> {
     let Some(probe) = settings.probes.get(subject) else { return Ok(()) };
     let target = &probe.target;
 
     let unit = &settings.policy.subjects[subject].unit;
     let listeners = listeners::read(Path::new("/proc")).unwrap_or_default();
     if let Some(other) =
-        target_address(target).and_then(|address| listeners::other_holder(&listeners, address, &[unit]))
+        target_address(target).and_then(|address| listeners::other_unit_listening_on(&listeners, address, &[unit]))
     {
         let other = zeta_bft_untrusted::safe_line(other);
         return Err(refusal(
@@ -65,9 +65,9 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
              or the node's /tmp"
         }
     };
-    trial::run_probe(settings, probe)?.map_err(|error| {
+    trial::run_probe_in_sandbox(settings, probe)?.map_err(|error| {
         refusal(format!("the probe fails in the agents' sandbox, so nothing was changed: {target}: {error}"), hint)
     })?;
-    say(&format!("the probe passes in the agents' sandbox: {target}"));
+    print_line(&format!("the probe passes in the agents' sandbox: {target}"));
     Ok(())
 }

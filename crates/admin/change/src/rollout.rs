@@ -16,130 +16,146 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_settings::manual;
 
 /// How long a daemon may take to restart and report.
-const RESTART_LIMIT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What to wait for from each agent after a restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AgentReadiness {
+    /// The agent reports to the warden.
+    Reporting,
+    /// The agent reports, and its policy digest matches the warden's, so that its votes count.
+    Voting,
+}
+
+/// The state of a plan that is being carried out.
 struct Rollout<'a> {
     draft: &'a ChangeDraft,
     committee: &'a RunningCommittee<'a>,
     /// The agents that reported to the warden before or during this rollout, and so are expected to report again after
     /// the restarts.
-    reporting: BTreeSet<PersonaId>,
+    expected_agents: BTreeSet<PersonaId>,
 }
 
-/// Carries out `plan`. `is_resumed` says that it continues an interrupted change.
+/// Carries out the steps of `plan` and waits for the agents to vote again. The steps that would end a tick come last.
+/// `is_resumed` says that this continues an interrupted change.
 pub(super) fn run(
     plan: &RolloutPlan,
     draft: &ChangeDraft,
     committee: &RunningCommittee<'_>,
     is_resumed: bool,
 ) -> Result<(), Failure> {
-    let view = committee::query_view(committee.paths);
+    let view = committee::query_quorum_view(committee.paths);
     let members = || draft.settings.personas.keys();
     let reporting =
         members().filter(|name| view.as_ref().is_some_and(|view| is_reporting(view, name))).cloned().collect();
-    let mut rollout = Rollout { draft, committee, reporting };
-    let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking_daemon().is_some());
+    let mut rollout = Rollout { draft, committee, expected_agents: reporting };
+    let (tick_ending_steps, other_steps): (Vec<_>, Vec<_>) =
+        plan.steps.iter().partition(|step| step.ticking_daemon().is_some());
 
     // An agent that restarts with a new policy has no vote until the warden restarts too. A running repair may need
     // that agent's verdict, so if the plan restarts an agent before the warden, let repairs finish first.
     let mut from_first_agent =
-        others.iter().skip_while(|step| !matches!(step, RolloutStep::Restart { daemon: Daemon::Agent(_), .. }));
+        other_steps.iter().skip_while(|step| !matches!(step, RolloutStep::Restart { daemon: Daemon::Agent(_), .. }));
     let agent_precedes_warden =
         from_first_agent.any(|step| matches!(step, RolloutStep::Restart { daemon: Daemon::Warden, .. }));
     if agent_precedes_warden && !committee.options.force {
         committee.await_repairs(draft)?;
     }
 
-    for step in others {
+    for step in other_steps {
         rollout.run_step(step)?;
     }
 
     if view.is_some() && !plan.steps.is_empty() {
         let is_added = |name: &&PersonaId| {
             let agent = committee.services.unit_name(&Daemon::Agent((*name).clone()));
-            plan.steps.iter().any(|step| matches!(step, RolloutStep::Add { unit, start: true } if *unit == agent))
+            plan.steps.iter().any(|step| matches!(step, RolloutStep::AddUnit { unit, start: true } if *unit == agent))
         };
-        rollout.reporting.extend(members().filter(is_added).cloned());
-        rollout.await_agents(true)?;
+        rollout.expected_agents.extend(members().filter(is_added).cloned());
+        rollout.await_agents(AgentReadiness::Voting)?;
     } else if view.is_some() && is_resumed && !committee.options.force {
         // The interrupted run may have restarted the last agent without waiting for it.
-        rollout.reporting.extend(members().cloned());
-        rollout.await_agents(true)?;
+        rollout.expected_agents.extend(members().cloned());
+        rollout.await_agents(AgentReadiness::Voting)?;
     }
 
-    if committee::query_view(committee.paths).is_some_and(|view| view.roster_epoch == draft.roster.epoch()) {
+    // Once the warden runs with the new roster, the backup of its old key is no longer needed.
+    if committee::query_quorum_view(committee.paths).is_some_and(|view| view.roster_epoch == draft.roster.epoch()) {
         let previous = previous_warden_key_path(committee.paths);
         files::remove(&previous).map_err(io_failure("remove", &previous))?;
     }
 
-    rollout.run_between_ticks(ticking)
+    rollout.run_between_ticks(tick_ending_steps)
 }
 
 /// Whether the warden sees the agent of persona `name` as live, or has quarantined it.
 fn is_reporting(view: &QuorumView, name: &PersonaId) -> bool {
-    committee::persona_view(view, name).is_some_and(|seen| seen.live || seen.quarantined)
+    committee::persona_view(view, name).is_some_and(|persona| persona.live || persona.quarantined)
 }
 
 impl Rollout<'_> {
+    /// Prints `step` and carries it out. Before it restarts the warden or the executor, waits for running repairs.
     fn run_step(&mut self, step: &RolloutStep) -> Result<(), Failure> {
-        let RunningCommittee { services, say, .. } = self.committee;
+        let RunningCommittee { services, print_line, .. } = self.committee;
         if matches!(step, RolloutStep::Restart { daemon: Daemon::Warden | Daemon::Executor, .. }) {
             self.committee.await_repairs(self.draft)?;
         }
-        say(&step.to_string());
+        print_line(&step.to_string());
         match step {
-            RolloutStep::Restart { daemon, outdated } => self.restart(daemon, *outdated),
-            RolloutStep::Remove(daemon) => services.remove(daemon),
-            RolloutStep::Add { unit, start } => services.add_unit(unit, *start),
-            RolloutStep::LeaveDisabled(unit) => services.set_known(unit, true),
+            RolloutStep::Restart { daemon, outdated_pid } => self.restart_and_wait(daemon, *outdated_pid),
+            RolloutStep::RemoveDaemon(daemon) => services.stop_and_disable(daemon),
+            RolloutStep::AddUnit { unit, start } => services.enable_new_unit(unit, *start),
+            RolloutStep::LeaveDisabled(unit) => services.remember_unit(unit),
         }
     }
 
-    /// Restarts `daemon` unless it has restarted by itself, and waits until it is back.
-    fn restart(&mut self, daemon: &Daemon, outdated: Option<u32>) -> Result<(), Failure> {
-        let RunningCommittee { paths, services, options, say, .. } = self.committee;
+    /// Restarts `daemon` unless it has restarted by itself, and waits until it is back: the warden answers, an agent
+    /// reports with a new session, or a wrapper accepts connections.
+    fn restart_and_wait(&mut self, daemon: &Daemon, outdated_pid: Option<u32>) -> Result<(), Failure> {
+        let RunningCommittee { paths, services, options, print_line, .. } = self.committee;
         let session = |view: &QuorumView| match daemon {
-            Daemon::Agent(name) => committee::persona_view(view, name).and_then(|seen| seen.session.clone()),
+            Daemon::Agent(name) => committee::persona_view(view, name).and_then(|persona| persona.session.clone()),
             _ => None,
         };
-        let epoch_before = committee::query_view(paths).map(|view| view.roster_epoch);
+        let epoch_before = committee::query_quorum_view(paths).map(|view| view.roster_epoch);
         let has_warden = services.read_state(&Daemon::Warden)? != DaemonState::Stopped;
 
-        let mut replaced = None;
+        let mut replaced_pid = None;
         let mut old_session = None;
         let mut stopped = false;
-        let is_back = wait_for_daemons(paths, RESTART_LIMIT, || {
+        let is_back = wait_for_daemons(paths, RESTART_TIMEOUT, || {
             let pid = match services.read_state(daemon)? {
                 DaemonState::Running { pid } => pid,
-                DaemonState::Changing => return Ok(false),
+                DaemonState::StartingOrStopping => return Ok(false),
                 DaemonState::Stopped | DaemonState::Protected(_) => {
                     stopped = true;
                     return Ok(true);
                 }
             };
 
-            let has_started =
-                *daemon == Daemon::Executor || loaded::read(paths, daemon).is_some_and(|record| record.pid == pid);
-            let is_old =
-                Some(pid) == outdated || (has_started && self.committee.is_outdated(daemon, pid, self.draft)?);
-            if replaced.is_none() && is_old {
+            let has_started = *daemon == Daemon::Executor
+                || loaded::read_stamp(paths, daemon).is_some_and(|record| record.pid == pid);
+            let is_old = Some(pid) == outdated_pid
+                || (has_started && self.committee.runs_outdated_settings(daemon, pid, self.draft)?);
+            if replaced_pid.is_none() && is_old {
                 // Remember the agent's old session, so that it is not mistaken for the restarted agent's. The warden
                 // still lists the old session as live for a moment after the restart.
-                replaced = Some(pid);
-                old_session = committee::query_view(paths).as_ref().and_then(session);
+                replaced_pid = Some(pid);
+                old_session = committee::query_quorum_view(paths).as_ref().and_then(session);
                 services.restart(daemon)?;
                 return Ok(false);
             }
 
-            if Some(pid) == replaced {
+            if Some(pid) == replaced_pid {
                 return Ok(false);
             }
 
             Ok(match daemon {
-                Daemon::Warden => committee::query_view(paths).is_some(),
+                Daemon::Warden => committee::query_quorum_view(paths).is_some(),
                 Daemon::Agent(name) if has_warden => {
-                    let Some(view) = committee::query_view(paths) else { return Ok(false) };
-                    let is_quarantined = committee::persona_view(&view, name).is_some_and(|seen| seen.quarantined);
+                    let Some(view) = committee::query_quorum_view(paths) else { return Ok(false) };
+                    let is_quarantined =
+                        committee::persona_view(&view, name).is_some_and(|persona| persona.quarantined);
                     is_quarantined || (is_reporting(&view, name) && session(&view) != old_session)
                 }
                 Daemon::Wrapper(name) => std::os::unix::net::UnixStream::connect(paths.wrapper_socket(name)).is_ok(),
@@ -149,42 +165,55 @@ impl Rollout<'_> {
 
         // The daemon may have stopped. That is acceptable if this command has not restarted it. It is also acceptable
         // for the fleet process, which exits when `[fleet]` is removed from the configuration.
-        if stopped && (replaced.is_none() || *daemon == Daemon::Fleet) {
-            say(&format!("{daemon} is no longer running and stays so"));
-            self.reporting.retain(|name| *daemon != Daemon::Agent(name.clone()));
+        if stopped && (replaced_pid.is_none() || *daemon == Daemon::Fleet) {
+            print_line(&format!("{daemon} is no longer running and stays so"));
+            self.expected_agents.retain(|name| *daemon != Daemon::Agent(name.clone()));
             return Ok(());
         }
 
+        let was_already_missing = matches!(daemon, Daemon::Agent(name) if !self.expected_agents.contains(name));
+        if !is_back && options.force && was_already_missing {
+            print_line(&format!("{daemon} is still missing; going on because of --force"));
+            return Ok(());
+        }
+        if !is_back || stopped {
+            return Err(self.restart_failure(daemon));
+        }
+
         match daemon {
-            Daemon::Agent(name) if !is_back && options.force && !self.reporting.contains(name) => {
-                say(&format!("{daemon} is still missing; going on because of --force"));
-            }
-            _ if !is_back || stopped => return Err(self.restart_failure(daemon)),
             Daemon::Agent(name) if has_warden => {
-                self.reporting.insert(name.clone());
+                self.expected_agents.insert(name.clone());
             }
             // Wait for the agents to reconnect only if the roster is unchanged. Agents with an older roster cannot
             // reconnect until later steps restart them.
-            Daemon::Warden if epoch_before == Some(self.draft.roster.epoch()) => self.await_agents(false)?,
+            Daemon::Warden if epoch_before == Some(self.draft.roster.epoch()) => {
+                self.await_agents(AgentReadiness::Reporting)?
+            }
             _ => {}
         }
         Ok(())
     }
 
-    /// Waits until the agents in `reporting` report to the warden again. Skips those whose unit is stopped, masked or
-    /// frozen by systemd. If `voting` is set, each agent's policy digest must also match the warden's.
-    fn await_agents(&self, voting: bool) -> Result<(), Failure> {
+    /// Waits until each of `expected_agents` has reached `readiness`, and fails if one does not in time. Skips those
+    /// whose unit is stopped, masked or frozen by systemd.
+    fn await_agents(&self, readiness: AgentReadiness) -> Result<(), Failure> {
+        let must_vote = readiness == AgentReadiness::Voting;
         let mut missing = None;
-        wait_for_daemons(self.committee.paths, RESTART_LIMIT, || {
-            let view = committee::query_view(self.committee.paths).unwrap_or_default();
-            let differs =
-                |name| committee::persona_view(&view, name).is_some_and(|seen| seen.policy_matches == Some(false));
+        wait_for_daemons(self.committee.paths, RESTART_TIMEOUT, || {
+            let view = committee::query_quorum_view(self.committee.paths).unwrap_or_default();
+            let has_other_policy = |name| {
+                committee::persona_view(&view, name).is_some_and(|persona| persona.policy_matches == Some(false))
+            };
             missing = None;
-            for name in self.reporting.iter().filter(|name| !is_reporting(&view, name) || (voting && differs(name))) {
+            for name in self
+                .expected_agents
+                .iter()
+                .filter(|name| !is_reporting(&view, name) || (must_vote && has_other_policy(name)))
+            {
                 let agent = Daemon::Agent(name.clone());
                 if matches!(
                     self.committee.services.read_state(&agent)?,
-                    DaemonState::Running { .. } | DaemonState::Changing
+                    DaemonState::Running { .. } | DaemonState::StartingOrStopping
                 ) {
                     missing = Some(agent);
                 }
@@ -212,7 +241,7 @@ impl Rollout<'_> {
     /// They wait independently, so a long tick delays only one step.
     fn run_between_ticks(&mut self, mut steps: Vec<&RolloutStep>) -> Result<(), Failure> {
         let committee = self.committee;
-        let RunningCommittee { services, options, say, .. } = committee;
+        let RunningCommittee { services, options, print_line, .. } = committee;
         let names = |steps: &[&RolloutStep]| {
             let daemons = steps.iter().filter_map(|step| step.ticking_daemon());
             daemons.map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -228,13 +257,13 @@ impl Rollout<'_> {
                     matches!(services.read_state(daemon)?, DaemonState::Running { .. } | DaemonState::Protected(_));
                 if runs && !committee.is_between_ticks(daemon) {
                     steps.push(step);
-                } else if runs || matches!(step, RolloutStep::Remove(_)) {
+                } else if runs || matches!(step, RolloutStep::RemoveDaemon(_)) {
                     self.run_step(step)?;
                 }
             }
 
             if !steps.is_empty() && !announced && clock::now().saturating_since(began) < options.wait {
-                say(&format!("wait up to {limit} for the tick of {}", names(&steps)));
+                print_line(&format!("wait up to {limit} for the tick of {}", names(&steps)));
                 announced = true;
             }
             Ok(steps.is_empty())
@@ -250,7 +279,7 @@ impl Rollout<'_> {
             ));
         }
 
-        say(&format!("interrupt the tick of {}", names(&steps)));
+        print_line(&format!("interrupt the tick of {}", names(&steps)));
         steps.into_iter().try_for_each(|step| self.run_step(step))
     }
 }

@@ -17,7 +17,7 @@ use zeta_bft_host::paths::{Paths, tracked_persona_marker};
 use zeta_bft_net::grpc::tls::TlsMaterial;
 use zeta_bft_net::grpc::tls::issue::{CertificateAuthority, LEAF_LIFE, Validity};
 use zeta_bft_net::keys::{self, KeyFileError};
-use zeta_bft_setup::succession::differences;
+use zeta_bft_setup::succession::describe_roster_changes;
 
 /// The owner of the key to replace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,7 @@ pub enum KeyOwner {
 }
 
 impl KeyOwner {
+    /// Parses `warden`, `operator` or a persona's name, ignoring case.
     pub fn parse(name: &str) -> Result<Self, NameError> {
         match &*name.to_lowercase() {
             "warden" => Ok(Self::Warden),
@@ -52,7 +53,7 @@ pub(super) struct NextRoster {
     pub(super) roster: Arc<Roster>,
     pub(super) writes: Vec<FileWrite>,
     pub(super) notes: Vec<String>,
-    pub(super) operator_key: Option<(PathBuf, SigningKey)>,
+    pub(super) new_operator_key: Option<(PathBuf, SigningKey)>,
 }
 
 pub(super) fn unknown_member_error(persona: &PersonaId, roster: &Roster) -> Failure {
@@ -74,55 +75,58 @@ pub(super) fn former_members(paths: &Paths, roster: &Roster) -> BTreeSet<Persona
     names.filter(|name| roster.member(name).is_none()).collect()
 }
 
-/// Prepares the roster that `settings` need, with a new key for `rotated` if that is given. Keeps the `current` roster
-/// if nothing in it changes.
-pub(super) fn prepare_next(
+/// Prepares the roster that `settings` need, with a new key for `rotated_owner` if that is given. Keeps the `current`
+/// roster if nothing in it changes.
+pub(super) fn prepare_next_roster(
     settings: &Settings,
     current: &Arc<Roster>,
-    rotated: Option<&KeyOwner>,
+    rotated_owner: Option<&KeyOwner>,
     options: &ChangeOptions,
 ) -> Result<NextRoster, Failure> {
     let paths = &settings.paths;
     roster::check_cluster_and_node(current, settings)?;
-    if let Some(KeyOwner::Persona(persona)) = rotated
+    if let Some(KeyOwner::Persona(persona)) = rotated_owner
         && !settings.personas.contains_key(persona)
     {
         return Err(unknown_member_error(persona, current));
     }
 
     let mut next =
-        NextRoster { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), operator_key: None };
-    let previous = previous_warden_key_path(paths);
-    if rotated == Some(&KeyOwner::Warden)
-        && !previous.exists()
+        NextRoster { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), new_operator_key: None };
+    let backup_path = previous_warden_key_path(paths);
+    if rotated_owner == Some(&KeyOwner::Warden)
+        && !backup_path.exists()
         && let Ok(key) = keys::load(&paths.warden_key())
     {
-        let description = format!("keep the old key as {} until the warden runs with the new one", previous.display());
-        next.writes.push(FileWrite::new(&previous, keys::encode(&key)?.as_bytes(), 0o600, description)?);
+        let description =
+            format!("keep the old key as {} until the warden runs with the new one", backup_path.display());
+        next.writes.push(FileWrite::new(&backup_path, keys::encode(&key)?.as_bytes(), 0o600, description)?);
     }
 
-    let listed = Some(current.statement().warden);
-    let warden = next.load_or_generate_key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
+    let key_in_roster = Some(current.statement().warden);
+    let warden = next.load_or_generate_key(&KeyOwner::Warden, &paths.warden_key(), key_in_roster, rotated_owner)?;
     let mut personas = BTreeMap::new();
     for persona in settings.personas.keys() {
         let owner = KeyOwner::Persona(persona.clone());
-        let listed = current.member(persona).map(|member| member.key);
-        if listed.is_none() && !paths.persona_key(persona).exists() {
+        let key_in_roster = current.member(persona).map(|member| member.key);
+        if key_in_roster.is_none() && !paths.persona_key(persona).exists() {
             let description = format!("record that {persona} is new");
             next.writes.push(FileWrite::new(&tracked_persona_marker(paths, persona), b"", 0o644, description)?);
         }
-        personas
-            .insert(persona.clone(), next.load_or_generate_key(&owner, &paths.persona_key(persona), listed, rotated)?);
+        personas.insert(
+            persona.clone(),
+            next.load_or_generate_key(&owner, &paths.persona_key(persona), key_in_roster, rotated_owner)?,
+        );
     }
 
     let statement = current.statement();
     let is_same = roster::check_matches_settings(current, settings).is_ok()
         && (settings.f, settings.q, warden) == (statement.f, statement.q, statement.warden)
         && current.members().all(|member| personas.get(&member.persona) == Some(&member.key));
-    if !is_same || rotated.is_some() {
+    if !is_same || rotated_owner.is_some() {
         let operator =
-            next.load_or_generate_operator_key(paths, current, rotated == Some(&KeyOwner::Operator), options)?;
-        next.sign(settings, current, &RosterKeys { operator: &operator, warden, personas })?;
+            next.load_or_generate_operator_key(paths, current, rotated_owner == Some(&KeyOwner::Operator), options)?;
+        next.sign_and_plan_writes(settings, current, &RosterKeys { operator: &operator, warden, personas })?;
     }
 
     next.issue_certificates(settings, current, options)?;
@@ -131,19 +135,19 @@ pub(super) fn prepare_next(
 
 impl NextRoster {
     /// Returns the public key of `owner`, from the key file at `path`. Generates a new key instead if `owner`'s key is
-    /// being rotated, or if `owner` has neither a key file nor a key in the roster (`listed`).
+    /// being rotated, or if `owner` has neither a key file nor a key in the roster (`key_in_roster`).
     fn load_or_generate_key(
         &mut self,
         owner: &KeyOwner,
         path: &Path,
-        listed: Option<PublicKey>,
-        rotated: Option<&KeyOwner>,
+        key_in_roster: Option<PublicKey>,
+        rotated_owner: Option<&KeyOwner>,
     ) -> Result<PublicKey, Failure> {
-        if rotated != Some(owner) {
+        if rotated_owner != Some(owner) {
             match keys::load(path) {
                 Ok(key) => return Ok(key.public()),
-                Err(KeyFileError::Missing { .. }) if listed.is_none() => {}
-                Err(error) if listed.is_none() => return Err(error.into()),
+                Err(KeyFileError::Missing { .. }) if key_in_roster.is_none() => {}
+                Err(error) if key_in_roster.is_none() => return Err(error.into()),
                 Err(error) => {
                     let hint = format!("restore the file, or replace the key with `zeta-bft rotate-key {owner}`");
                     return Err(refusal(error, hint));
@@ -166,24 +170,24 @@ impl NextRoster {
         options: &ChangeOptions,
     ) -> Result<SigningKey, Failure> {
         let file = options.operator_key.clone().unwrap_or_else(|| paths.operator_key());
-        let listed = current.statement().operator;
+        let key_in_roster = current.statement().operator;
         let hint =
             "pass the operator key with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator`";
 
         match (keys::load(&file), is_rotated) {
-            (Ok(key), false) if key.public() == listed => Ok(key),
+            (Ok(key), false) if key.public() == key_in_roster => Ok(key),
             (Ok(_), false) => {
                 let problem = format!("{} is not the operator key that signed the current roster", file.display());
                 Err(refusal(problem, hint))
             }
             (Err(error), false) => Err(refusal(format!("this change needs a new roster, but: {error}"), hint)),
-            (Ok(key), true) if key.public() == listed => Err(refusal(
+            (Ok(key), true) if key.public() == key_in_roster => Err(refusal(
                 format!("{} is the current operator key", file.display()),
                 "name a file for the new key with `--new-key FILE`",
             )),
             (Err(KeyFileError::Missing { .. }), true) => {
                 let key = keys::generate();
-                self.operator_key = Some((file.clone(), SigningKey::from_seed(&key.seed())));
+                self.new_operator_key = Some((file.clone(), SigningKey::from_seed(&key.seed())));
                 self.notes
                     .push(format!("keep {} off this node. The old operator key no longer counts", file.display()));
                 Ok(key)
@@ -193,15 +197,24 @@ impl NextRoster {
     }
 
     /// Signs the next roster. Plans the writes that save the metrics ports, archive `current` and install the new one.
-    fn sign(&mut self, settings: &Settings, current: &Roster, keys: &RosterKeys<'_>) -> Result<(), Failure> {
+    fn sign_and_plan_writes(
+        &mut self,
+        settings: &Settings,
+        current: &Roster,
+        keys: &RosterKeys<'_>,
+    ) -> Result<(), Failure> {
         let paths = &settings.paths;
         let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
         self.roster = roster::verify_envelope(&envelope, &Proto)?;
 
         let offsets = ports::load_offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
         let ports = ports::offsets_file(paths);
-        let kept = paths.roster_of(current.epoch());
-        let signed = format!("sign roster {}: {}", self.roster.epoch(), differences(current, &self.roster).join("; "));
+        let archive_path = paths.roster_of(current.epoch());
+        let signed = format!(
+            "sign roster {}: {}",
+            self.roster.epoch(),
+            describe_roster_changes(current, &self.roster).join("; ")
+        );
         for (path, bytes, description) in [
             (
                 &ports,
@@ -209,9 +222,9 @@ impl NextRoster {
                 format!("save the metrics ports in {}", ports.display()),
             ),
             (
-                &kept,
+                &archive_path,
                 encode_envelope(&roster::read_envelope(&paths.roster())?),
-                format!("keep roster {} as {}, to verify old receipts", current.epoch(), kept.display()),
+                format!("keep roster {} as {}, to verify old receipts", current.epoch(), archive_path.display()),
             ),
             (&paths.roster(), encode_envelope(&envelope), signed),
         ] {

@@ -12,16 +12,16 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_policy::steps::UNIT_PATTERNS;
+use zeta_bft_policy::steps::STEP_UNIT_PATTERNS;
 use zeta_bft_posts::layout;
 use zeta_bft_runbooks::collector as runbook_collector;
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{activation, outside};
-use zeta_bft_up::control::{self, Request};
+use zeta_bft_up::control::{self, ControlRequest};
 
 const COLLECTOR_UNIT: &str = "zeta-bft-lookout.service";
 const EXECUTOR_SOCKET: &str = "zeta-bft-hand.socket";
-const UP_ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const UP_REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a daemon's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,14 +30,14 @@ pub(super) enum DaemonState {
         pid: u32,
     },
     /// The unit is starting, stopping, or waiting for an automatic restart.
-    Changing,
+    StartingOrStopping,
     Stopped,
     /// The unit is running but must not be restarted, for the given reason.
     Protected(&'static str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RunningManager {
+pub(super) enum RunningServiceManager {
     Systemd,
     Up,
     /// Neither systemd nor `up` is running, so only files change.
@@ -46,7 +46,7 @@ pub(super) enum RunningManager {
 
 /// Controls the daemons through whichever service manager runs them.
 pub(super) struct DaemonControl {
-    pub(super) manager: RunningManager,
+    pub(super) manager: RunningServiceManager,
     paths: Paths,
     policy: Arc<Policy>,
     needs_runbook_collector: bool,
@@ -56,25 +56,25 @@ impl DaemonControl {
     /// Detects whether systemd, `zeta-bft up` or neither manages the daemons.
     pub(super) fn detect(paths: &Paths, settings: &Settings) -> Result<Self, Failure> {
         let manager = match paths.dir() {
-            None if systemctl::is_booted() => RunningManager::Systemd,
-            Some(_) if try_send_to_up(paths, &Request::List)?.is_some() => RunningManager::Up,
+            None if systemctl::is_systemd_running() => RunningServiceManager::Systemd,
+            Some(_) if try_send_to_up(paths, &ControlRequest::List)?.is_some() => RunningServiceManager::Up,
             Some(_) if std::os::unix::net::UnixStream::connect(paths.pid1_socket()).is_ok() => {
                 return Err(refusal(
                     "the running `zeta-bft up` is an older version that cannot restart single processes",
                     "stop it, run this command again, then start `up`",
                 ));
             }
-            _ => RunningManager::Absent,
+            _ => RunningServiceManager::Absent,
         };
-        let needs_runbook_collector = settings.needs_checks();
+        let needs_runbook_collector = settings.needs_checks_service();
         Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
     }
 
     /// The unit name by which the service manager knows the daemon.
     pub(super) fn unit_name(&self, daemon: &Daemon) -> String {
         let (subject, default) = match daemon {
-            Daemon::Warden if self.manager == RunningManager::Up => return "warden".into(),
-            Daemon::Fleet if self.manager == RunningManager::Up => return zeta_bft_fleet::settings::USER.into(),
+            Daemon::Warden if self.manager == RunningServiceManager::Up => return "warden".into(),
+            Daemon::Fleet if self.manager == RunningServiceManager::Up => return zeta_bft_fleet::settings::USER.into(),
             Daemon::Warden => return "zeta-bft-warden.service".into(),
             Daemon::Executor => return "zeta-bft-hand.service".into(),
             Daemon::Fleet => return zeta_bft_fleet::settings::UNIT.into(),
@@ -83,7 +83,7 @@ impl DaemonControl {
             Daemon::Post(number) => (layout::post_subject(*number), layout::post_unit(*number)),
         };
         match self.manager {
-            RunningManager::Up => subject.to_string(),
+            RunningServiceManager::Up => subject.to_string(),
             _ => self.policy.subject(&subject).map_or(default, |subject| subject.unit.clone()),
         }
     }
@@ -91,35 +91,38 @@ impl DaemonControl {
     /// Where to find a daemon's log, for error hints.
     pub(super) fn log_location(&self, daemon: &Daemon) -> String {
         match self.manager {
-            RunningManager::Up => "the output of `zeta-bft up`".to_owned(),
+            RunningServiceManager::Up => "the output of `zeta-bft up`".to_owned(),
             _ => format!("`journalctl -u {}`", self.unit_name(daemon)),
         }
     }
 
     /// Lists the units of the running `zeta-bft up`.
-    pub(super) fn up_units(&self) -> Result<Vec<control::ListedUnit>, Failure> {
-        self.send_to_up(&Request::List)
+    pub(super) fn list_up_units(&self) -> Result<Vec<control::ListedUnit>, Failure> {
+        self.send_to_up(&ControlRequest::List)
     }
 
     /// Sends `request` to `zeta-bft up` and returns the units in its reply. Fails if `up` is not running.
-    fn send_to_up(&self, request: &Request) -> Result<Vec<control::ListedUnit>, Failure> {
+    fn send_to_up(&self, request: &ControlRequest) -> Result<Vec<control::ListedUnit>, Failure> {
         try_send_to_up(&self.paths, request)?
             .ok_or_else(|| refusal("`zeta-bft up` has stopped", "run the same command again, then start `up`"))
     }
 
+    /// Asks the service manager whether `daemon` runs, and whether it may be restarted.
     pub(super) fn read_state(&self, daemon: &Daemon) -> Result<DaemonState, Failure> {
         let unit = self.unit_name(daemon);
         Ok(match self.manager {
-            RunningManager::Absent => DaemonState::Stopped,
-            RunningManager::Up => match self.up_units()?.into_iter().find(|found| found.name == unit) {
-                Some(control::ListedUnit { changing: true, .. }) => DaemonState::Changing,
+            RunningServiceManager::Absent => DaemonState::Stopped,
+            RunningServiceManager::Up => match self.list_up_units()?.into_iter().find(|found| found.name == unit) {
+                Some(control::ListedUnit { changing: true, .. }) => DaemonState::StartingOrStopping,
                 Some(control::ListedUnit { pid: Some(pid), .. }) => DaemonState::Running { pid },
                 _ => DaemonState::Stopped,
             },
-            RunningManager::Systemd => {
+            RunningServiceManager::Systemd => {
                 let status = UnitStatus::read(&unit)?;
+                if status.is_starting_or_stopping() {
+                    return Ok(DaemonState::StartingOrStopping);
+                }
                 match status.main_pid() {
-                    _ if status.is_changing() => DaemonState::Changing,
                     None => DaemonState::Stopped,
                     Some(_) if status.is_masked() => DaemonState::Protected("it is masked"),
                     Some(_) if status.is_frozen() => DaemonState::Protected("it is frozen"),
@@ -137,8 +140,9 @@ impl DaemonControl {
 
     /// Whether a configuration file changed after the executor started.
     pub(super) fn executor_is_older_than_files(&self) -> Result<bool, Failure> {
-        let started = UnitStatus::read(&self.unit_name(&Daemon::Executor))?.started_at();
-        let started = clock::since_unix_epoch().saturating_sub(clock::monotonic().saturating_since(started));
+        let started_monotonic = UnitStatus::read(&self.unit_name(&Daemon::Executor))?.started_at();
+        // Convert to wall-clock time, which the files' change times use.
+        let started = clock::since_unix_epoch().saturating_sub(clock::monotonic().saturating_since(started_monotonic));
 
         let files = config::read_sources(&self.paths)?.into_iter().map(|source| source.name.into());
         let changed = files.chain([self.paths.conf_d()]).filter_map(|path| {
@@ -151,12 +155,13 @@ impl DaemonControl {
     /// Whether a repair step is running in its own unit. The executor must keep running until that step ends.
     pub(super) fn is_repair_step_running(&self) -> bool {
         let list = ["list-units", "--plain", "--no-legend", "--state=activating,active"];
-        let list = [&list[..], &UNIT_PATTERNS].concat();
-        self.manager == RunningManager::Systemd && systemctl::run(&list).is_ok_and(|units| !units.trim().is_empty())
+        let list = [&list[..], &STEP_UNIT_PATTERNS].concat();
+        self.manager == RunningServiceManager::Systemd
+            && systemctl::run(&list).is_ok_and(|units| !units.trim().is_empty())
     }
 
     pub(super) fn reload_unit_files(&self) -> Result<(), Failure> {
-        if self.manager == RunningManager::Systemd {
+        if self.manager == RunningServiceManager::Systemd {
             systemctl::run(&["daemon-reload"])?;
         }
         Ok(())
@@ -166,8 +171,8 @@ impl DaemonControl {
     /// warden also restarts the collector and the evidence service.
     pub(super) fn restart(&self, daemon: &Daemon) -> Result<(), Failure> {
         let unit = self.unit_name(daemon);
-        if self.manager == RunningManager::Up {
-            return self.send_to_up(&Request::Restart(unit)).map(drop);
+        if self.manager == RunningServiceManager::Up {
+            return self.send_to_up(&ControlRequest::Restart(unit)).map(drop);
         }
 
         let mut command = vec!["try-restart", "--no-block", "--job-mode=ignore-requirements", &unit];
@@ -176,7 +181,7 @@ impl DaemonControl {
             if collector.is_started() && !collector.is_masked() && !collector.is_frozen() {
                 command.push(COLLECTOR_UNIT);
             }
-            self.renew_runbook_collector()?;
+            self.restart_runbook_collector()?;
         }
         systemctl::run(&command)?;
         Ok(())
@@ -184,7 +189,7 @@ impl DaemonControl {
 
     /// Restarts the evidence service if it is running. If it never ran, or exited because no runbook needed it, starts
     /// it only if one needs it now. A collector that the operator stopped stays stopped.
-    fn renew_runbook_collector(&self) -> Result<(), Failure> {
+    fn restart_runbook_collector(&self) -> Result<(), Failure> {
         let unit = UnitStatus::read(runbook_collector::UNIT)?;
         let was_unused = unit.exited_with(runbook_collector::NOTHING_TO_DO) || unit.started_at() == Timestamp::ZERO;
         let is_wanted = unit.is_started() || (self.needs_runbook_collector && was_unused);
@@ -201,40 +206,47 @@ impl DaemonControl {
             .map_err(io_failure("read", &activation::known_units_file(&self.paths)))
     }
 
-    /// Adds `unit` to the stored list of [`Self::known_units`], or removes it.
-    pub(super) fn set_known(&self, unit: &str, is_known: bool) -> Result<(), Failure> {
+    /// Adds `unit` to the stored list of [`Self::known_units`], so that no later change enables it automatically.
+    pub(super) fn remember_unit(&self, unit: &str) -> Result<(), Failure> {
         let mut known = self.known_units()?;
-        if is_known {
-            known.insert(unit.to_owned());
-        } else {
-            known.remove(unit);
-        }
-        activation::save_known_units(&self.paths, &known)
+        known.insert(unit.to_owned());
+        self.save_known_units(&known)
+    }
+
+    /// Removes `unit` from the stored list of [`Self::known_units`], so that a later change may enable it.
+    fn forget_unit(&self, unit: &str) -> Result<(), Failure> {
+        let mut known = self.known_units()?;
+        known.remove(unit);
+        self.save_known_units(&known)
+    }
+
+    fn save_known_units(&self, known: &BTreeSet<String>) -> Result<(), Failure> {
+        activation::save_known_units(&self.paths, known)
             .map_err(io_failure("write", &activation::known_units_file(&self.paths)))
     }
 
     /// Starts a new unit (if `start` is set), then enables it. In the reverse order, an interruption would leave the
     /// unit enabled but stopped, which looks as if the operator had stopped it.
-    pub(super) fn add_unit(&self, unit: &str, start: bool) -> Result<(), Failure> {
-        if self.manager == RunningManager::Up {
-            return self.send_to_up(&Request::Add(unit.to_owned())).map(drop);
+    pub(super) fn enable_new_unit(&self, unit: &str, start: bool) -> Result<(), Failure> {
+        if self.manager == RunningServiceManager::Up {
+            return self.send_to_up(&ControlRequest::Add(unit.to_owned())).map(drop);
         }
-        self.set_known(unit, false)?;
+        self.forget_unit(unit)?;
         if start {
             systemctl::run(&["start", unit])?;
         }
         systemctl::run(&["enable", unit])?;
-        self.set_known(unit, true)
+        self.remember_unit(unit)
     }
 
     /// Stops and disables the unit of a daemon that is no longer configured.
-    pub(super) fn remove(&self, daemon: &Daemon) -> Result<(), Failure> {
+    pub(super) fn stop_and_disable(&self, daemon: &Daemon) -> Result<(), Failure> {
         let unit = self.unit_name(daemon);
-        if self.manager == RunningManager::Up {
-            return self.send_to_up(&Request::Remove(unit)).map(drop);
+        if self.manager == RunningServiceManager::Up {
+            return self.send_to_up(&ControlRequest::Remove(unit)).map(drop);
         }
         if UnitStatus::read(&unit)?.is_enabled() {
-            self.set_known(&unit, false)?;
+            self.forget_unit(&unit)?;
             systemctl::run(&["disable", &unit])?;
         }
         systemctl::run(&["stop", &unit])?;
@@ -243,11 +255,11 @@ impl DaemonControl {
 }
 
 /// Sends `request` to `zeta-bft up` and returns the units in its reply, or `None` if no `up` is listening.
-fn try_send_to_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::ListedUnit>>, Failure> {
+fn try_send_to_up(paths: &Paths, request: &ControlRequest) -> Result<Option<Vec<control::ListedUnit>>, Failure> {
     let failed = |problem| refusal(problem, "check the output of `zeta-bft up`, then run the same command again");
-    let reply = block_on_with_timeout(UP_ANSWER_LIMIT, control::send_request(paths, request));
+    let reply = block_on_with_timeout(UP_REPLY_TIMEOUT, control::send_request(paths, request));
     let reply =
-        reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_ANSWER_LIMIT.as_secs())))?;
+        reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_REPLY_TIMEOUT.as_secs())))?;
     let reply = reply.map_err(|error| failed(format!("cannot reach `zeta-bft up`: {error}")))?;
     reply.transpose().map_err(|error| failed(format!("`zeta-bft up` reports: {error}")))
 }

@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::toml_source::SourceFile;
 
 /// The keys of a probe that say what it tests. All other keys of a probe are timings.
-const TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
+const PROBE_TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
 
 /// A service to guard. If a subject called `name` is already configured, its unit must be `unit`.
 #[derive(Debug)]
@@ -27,6 +27,7 @@ pub enum NewProbe {
 }
 
 impl NewProbe {
+    /// The keys and values of this probe's table in the configuration.
     fn toml_keys(&self) -> Vec<(&'static str, Value)> {
         match self {
             Self::Http(url) => vec![("http", url.as_str().into())],
@@ -44,32 +45,32 @@ impl NewSubject {
     pub(super) fn add_to_sources(&self, sources: &mut [SourceFile]) -> Result<String, Failure> {
         let table = ["subjects", self.name.as_str()];
         let has_table = |source: &SourceFile| configured_value(std::slice::from_ref(source), &table).is_some();
-        let file = sources.iter().rposition(has_table);
-        if file.is_none() {
+        let file_index = sources.iter().rposition(has_table);
+        if file_index.is_none() {
             edit::add_table(&mut sources[0], &table, &[("kind", "unit".into()), ("unit", self.unit.as_str().into())])?;
         }
 
         if let Some(probe) = &self.probe {
-            self.write_probe(probe, sources, file.unwrap_or(0))?;
+            self.write_probe(probe, sources, file_index.unwrap_or(0))?;
         }
-        Ok(format!("{} {}", if file.is_some() { "set the probe of" } else { "add" }, edit::table_header(&table)))
+        Ok(format!("{} {}", if file_index.is_some() { "set the probe of" } else { "add" }, edit::table_header(&table)))
     }
 
     /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its timings are kept.
-    fn write_probe(&self, probe: &NewProbe, sources: &mut [SourceFile], file: usize) -> Result<(), Failure> {
+    fn write_probe(&self, probe: &NewProbe, sources: &mut [SourceFile], file_index: usize) -> Result<(), Failure> {
         let table = ["subjects", self.name.as_str(), "probe"];
         let tables = sources.chunks(1).filter_map(|source| configured_value(source, &table)?.as_table().cloned());
         let earlier: Table = tables.flatten().collect();
 
         let mut keys: Vec<(&str, Value)> = probe.toml_keys();
-        let timings = earlier.iter().filter(|(key, _)| !TARGET_KEYS.contains(&key.as_str()));
+        let timings = earlier.iter().filter(|(key, _)| !PROBE_TARGET_KEYS.contains(&key.as_str()));
         keys.extend(timings.map(|(key, value)| (key.as_str(), value.clone())));
         if keys.len() == earlier.len() && keys.iter().all(|(key, value)| earlier.get(*key) == Some(value)) {
             return Ok(());
         }
 
-        sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
-        edit::add_table(&mut sources[file], &table, &keys)
+        sources.iter_mut().try_for_each(|source| edit::comment_out_table(source, &table))?;
+        edit::add_table(&mut sources[file_index], &table, &keys)
     }
 
     /// The same subject as an option of the NixOS module.
@@ -91,7 +92,7 @@ impl NewSubject {
 /// Turns the subject's tables into comments. Returns a description of the edit.
 pub(super) fn comment_out_subject(name: &SubjectName, sources: &mut [SourceFile]) -> Result<String, Failure> {
     let table = ["subjects", name.as_str()];
-    sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
+    sources.iter_mut().try_for_each(|source| edit::comment_out_table(source, &table))?;
     Ok(format!("comment out {}", edit::table_header(&table)))
 }
 

@@ -61,7 +61,7 @@ fn read_file_digest(path: &Path) -> Result<Option<String>, Failure> {
 
 /// The on-disk record of a change in progress.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Transaction {
+pub(super) struct ChangeTransaction {
     /// The command without its flags, such as `rotate-key vera`.
     pub(super) command: String,
     /// The digest of the roster after the change.
@@ -69,8 +69,8 @@ pub(super) struct Transaction {
     writes: Vec<FileWrite>,
 }
 
-fn record_file(paths: &Paths) -> StoredFile<Transaction> {
-    StoredFile::new(paths.keys().join("pending-change.json")).max_bytes(MAX_RECORD_BYTES)
+fn pending_change_file(paths: &Paths) -> StoredFile<ChangeTransaction> {
+    StoredFile::new(paths.keys().join("pending-change.json")).with_max_bytes(MAX_RECORD_BYTES)
 }
 
 /// The file that keeps the warden's old key until the warden runs with the new key.
@@ -80,7 +80,7 @@ pub(super) fn previous_warden_key_path(paths: &Paths) -> PathBuf {
 
 /// Takes the lock that allows only one change at a time, until the result is dropped. The lock is on the keys
 /// directory, because other users cannot open it and so cannot block a change.
-pub fn lock(paths: &Paths) -> Result<FileLock, Failure> {
+pub fn lock_for_change(paths: &Paths) -> Result<FileLock, Failure> {
     let path = paths.keys();
     let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let opened = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
@@ -97,13 +97,13 @@ pub fn lock(paths: &Paths) -> Result<FileLock, Failure> {
 
 /// The command of a change that is running or was interrupted, such as `rotate-key vera`.
 pub fn unfinished_command(paths: &Paths) -> Result<Option<String>, Failure> {
-    Ok(Transaction::load_interrupted(paths)?.map(|change| change.command))
+    Ok(ChangeTransaction::load_interrupted(paths)?.map(|change| change.command))
 }
 
-impl Transaction {
+impl ChangeTransaction {
     /// The change that an earlier run left unfinished, unless the operator has replaced the roster since.
     pub(super) fn load_interrupted(paths: &Paths) -> Result<Option<Self>, Failure> {
-        let file = record_file(paths);
+        let file = pending_change_file(paths);
         let found = match file.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -135,12 +135,12 @@ impl Transaction {
     }
 
     fn save(&self, paths: &Paths) -> Result<(), Failure> {
-        let file = record_file(paths);
+        let file = pending_change_file(paths);
         file.write(self).map_err(io_failure("write", file.path()))
     }
 
     /// Writes the files that are not written yet. Never overwrites a file that was edited since the change began.
-    pub(super) fn write_files(&self, paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    pub(super) fn write_files(&self, paths: &Paths, print_line: &dyn Fn(&str)) -> Result<(), Failure> {
         let mut remaining = Vec::new();
         for write in &self.writes {
             let bytes = BASE64.decode(write.base64.as_bytes())?;
@@ -152,14 +152,14 @@ impl Transaction {
                     format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
                     format!(
                         "to keep the edit, move {} aside and run `zeta-bft apply`",
-                        record_file(paths).path().display()
+                        pending_change_file(paths).path().display()
                     ),
                 ));
             }
         }
 
         for (FileWrite { description, path, mode, .. }, bytes) in remaining {
-            say(description);
+            print_line(description);
             files::replace(path, &bytes, *mode)
                 .and_then(|()| std::fs::set_permissions(path, Permissions::from_mode(*mode)))
                 .map_err(|error| {
@@ -176,7 +176,7 @@ impl Transaction {
 
     /// Deletes the record of the change, which marks it as complete.
     pub(super) fn end(paths: &Paths) -> Result<(), Failure> {
-        let file = record_file(paths);
+        let file = pending_change_file(paths);
         files::remove(file.path()).map_err(io_failure("remove", file.path()))
     }
 }

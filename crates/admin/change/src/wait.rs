@@ -6,12 +6,12 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::slowness;
 
-const MIN_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Returns `limit`, or five times as much while the agents report that the node is too slow.
-pub(super) fn extend_if_slow(paths: &Paths, limit: Duration) -> Duration {
-    if slowness::is_reported(paths.run()) { limit * 5 } else { limit }
+pub(super) fn extend_timeout_if_slow(paths: &Paths, limit: Duration) -> Duration {
+    if slowness::is_slow_node_reported(paths.run()) { limit * 5 } else { limit }
 }
 
 /// Runs one request on a runtime of its own. `None` if it takes longer than `limit`.
@@ -20,7 +20,8 @@ pub(super) fn block_on_with_timeout<T>(limit: Duration, request: impl Future<Out
     runtime.block_on(async { tokio::time::timeout(limit, request).await.ok() })
 }
 
-/// Polls until `done` returns true, or returns false after `limit`.
+/// Polls `done` until it returns true, and returns whether that happened within `limit`. The pause between polls grows
+/// with the time waited.
 pub(super) fn wait_until(limit: Duration, mut done: impl FnMut() -> Result<bool, Failure>) -> Result<bool, Failure> {
     let began = clock::now();
     let mut polled = began;
@@ -30,29 +31,30 @@ pub(super) fn wait_until(limit: Duration, mut done: impl FnMut() -> Result<bool,
             return Ok(false);
         }
         // Pause longer after a slow check, so that polling does not starve the daemons that it waits for.
-        let after_slow_check = (clock::now().saturating_since(polled) * 3).min(MAX_PAUSE);
-        std::thread::sleep((waited / 50).clamp(MIN_PAUSE, 5 * MIN_PAUSE).max(after_slow_check));
+        let after_slow_check = (clock::now().saturating_since(polled) * 3).min(MAX_POLL_INTERVAL);
+        std::thread::sleep((waited / 50).clamp(MIN_POLL_INTERVAL, 5 * MIN_POLL_INTERVAL).max(after_slow_check));
         polled = clock::now();
     }
     Ok(true)
 }
 
-/// Like [`wait_until`], but waits as long as [`extend_if_slow`] allows if the node is slow at any time before `limit`.
+/// Polls `done` until it returns true, and returns whether that happened in time. The time is `limit`, extended by
+/// [`extend_timeout_if_slow`] if the node is slow at any poll before `limit`.
 pub(super) fn wait_for_daemons(
     paths: &Paths,
     limit: Duration,
     mut done: impl FnMut() -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
-    let mut longest = limit;
+    let mut extended_limit = limit;
     let is_done = wait_until(limit, || {
         let is_done = done();
-        longest = longest.max(extend_if_slow(paths, limit));
+        extended_limit = extended_limit.max(extend_timeout_if_slow(paths, limit));
         is_done
     })?;
-    if is_done || longest <= limit {
+    if is_done || extended_limit <= limit {
         return Ok(is_done);
     }
-    wait_until(longest - limit, done)
+    wait_until(extended_limit - limit, done)
 }
 
 #[cfg(test)]
@@ -67,7 +69,7 @@ mod tests {
         let succeeds = |lateness| {
             let ready_at = clock::now() + limit * 4;
             let done = || {
-                slowness::simulate(&paths, lateness).unwrap();
+                slowness::simulate_slow_node(&paths, lateness).unwrap();
                 Ok(clock::now() >= ready_at)
             };
             wait_for_daemons(&paths, limit, done).unwrap()

@@ -13,6 +13,13 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::ownership::{FileInfo, FileKind, FileReadError, FileSystemView};
 use zeta_bft_host::users::{PAGE, WARDEN};
 
+/// The permission bit to read a file, as in one digit of a file mode.
+pub(crate) const READ: u32 = 4;
+/// The permission bit to write a file.
+pub(crate) const WRITE: u32 = 2;
+/// The permission bit to execute a file or enter a directory.
+pub(crate) const EXECUTE: u32 = 1;
+
 /// An entry of `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
@@ -39,13 +46,14 @@ pub struct Accounts {
 }
 
 impl Accounts {
+    /// An empty list, with no users and no groups.
     pub const fn none() -> Self {
         Self { users: Vec::new(), groups: Vec::new() }
     }
 
     /// Reads `/etc/passwd` and `/etc/group`. Malformed lines are skipped, as in the C library.
-    pub fn of(node: &FileSystemView) -> Result<Self, FileReadError> {
-        Ok(Self::parse(&node.read("/etc/passwd")?, &node.read("/etc/group")?))
+    pub fn of(file_system: &FileSystemView) -> Result<Self, FileReadError> {
+        Ok(Self::parse(&file_system.read("/etc/passwd")?, &file_system.read("/etc/group")?))
     }
 
     /// Parses the texts of `/etc/passwd` and `/etc/group`.
@@ -80,14 +88,15 @@ impl Accounts {
         }
     }
 
+    /// Records `user` under `name`, and adds it to each group that the name service lists for it.
     fn add_from_name_service(&mut self, name: &str, user: &uzers::User) {
         let uid = user.uid();
         let gid = user.primary_group_id();
         for group in uzers::get_user_groups(name, gid).unwrap_or_default() {
-            let known = self.groups.iter_mut().find(|known| known.gid == group.gid());
-            match known {
-                Some(known) if known.members.iter().any(|member| member == name) => {}
-                Some(known) => known.members.push(name.to_owned()),
+            let known_group = self.groups.iter_mut().find(|known_group| known_group.gid == group.gid());
+            match known_group {
+                Some(known_group) if known_group.members.iter().any(|member| member == name) => {}
+                Some(known_group) => known_group.members.push(name.to_owned()),
                 None => self.groups.push(GroupEntry {
                     name: group.name().to_string_lossy().into_owned(),
                     gid: group.gid(),
@@ -114,6 +123,7 @@ impl Accounts {
         self.user_of(uid).map_or_else(|| format!("uid {uid}"), |user| user.name.clone())
     }
 
+    /// The name of the group with this gid, or `gid N` if there is none.
     pub fn group_name(&self, gid: u32) -> String {
         self.groups.iter().find(|group| group.gid == gid).map_or_else(|| format!("gid {gid}"), |g| g.name.clone())
     }
@@ -142,31 +152,32 @@ impl Accounts {
         self.users.iter().filter(move |user| user.gid == gid || named.contains(&&user.name))
     }
 
-    /// Whether the permission bits give a user these rights (4 read, 2 write, 1 enter).
-    pub fn may(&self, account: &Account, info: &FileInfo, rights: u32) -> bool {
+    /// Whether the mode of `file` gives a user all of `permission_bits` (4 read, 2 write, 1 execute or enter).
+    pub fn may(&self, account: &Account, file: &FileInfo, permission_bits: u32) -> bool {
         if account.uid == 0 {
             return true;
         }
 
-        let shift = if info.uid == account.uid {
+        // Choose the digit of the mode that applies: the owner's, the group's or everybody else's.
+        let shift = if file.uid == account.uid {
             6
-        } else if info.gid == account.gid || self.groups_of(account).any(|group| group.gid == info.gid) {
+        } else if file.gid == account.gid || self.groups_of(account).any(|group| group.gid == file.gid) {
             3
         } else {
             0
         };
-        (info.mode >> shift) & rights == rights
+        (file.mode >> shift) & permission_bits == permission_bits
     }
 
-    /// Whether the user can access a path: it needs `rights` on the path itself, and must be able to enter every parent
-    /// directory. `steps` describes the path's components in order.
-    pub fn reaches(&self, account: &Account, steps: &[FileInfo], rights: u32) -> bool {
-        let Some((target, parents)) = steps.split_last() else { return false };
+    /// Whether the user can access a path: it needs `permission_bits` on the path itself, and must be able to enter
+    /// every parent directory.
+    pub fn reaches(&self, account: &Account, path_components: &[FileInfo], permission_bits: u32) -> bool {
+        let Some((target, parents)) = path_components.split_last() else { return false };
         let may_enter_parents = parents
             .iter()
-            .filter(|step| step.kind == FileKind::Folder)
-            .all(|directory| self.may(account, directory, 1));
-        may_enter_parents && self.may(account, target, rights)
+            .filter(|parent| parent.kind == FileKind::Folder)
+            .all(|directory| self.may(account, directory, EXECUTE));
+        may_enter_parents && self.may(account, target, permission_bits)
     }
 }
 
@@ -202,12 +213,12 @@ pub struct DaemonUsers {
 impl DaemonUsers {
     /// Finds the Unix user that each daemon runs as. Configured users are also looked up through NSS and added to
     /// `accounts`. Without a configuration, returns those of the package's default users that exist.
-    pub fn resolve(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
+    pub fn look_up(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
         let Some(settings) = settings else { return Self::package_defaults(accounts) };
         settings.policy.subjects.values().filter_map(|subject| subject.uid).for_each(|uid| accounts.ask_for_uid(uid));
-        let cast = Self::from_settings(settings, accounts);
-        cast.names.values().for_each(|name| accounts.ask_for(name));
-        cast
+        let daemon_users = Self::from_settings(settings, accounts);
+        daemon_users.names.values().for_each(|name| accounts.ask_for(name));
+        daemon_users
     }
 
     /// The default users of the Debian package, limited to those that exist on this node.
@@ -240,6 +251,7 @@ impl DaemonUsers {
         Self { names }
     }
 
+    /// The account that the daemon of `role` runs as, if that user exists.
     pub fn account<'a>(&self, role: &DaemonRole, accounts: &'a Accounts) -> Option<&'a Account> {
         accounts.user(self.names.get(role)?)
     }
@@ -252,13 +264,13 @@ impl DaemonUsers {
 
 /// Whether a file exists and the user may read it. Fails if the path cannot be inspected.
 pub fn may_read(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     accounts: &Accounts,
     account: &Account,
     path: &Path,
 ) -> Result<bool, FileReadError> {
-    match node.steps(path) {
-        Ok(steps) => Ok(accounts.reaches(account, &steps, 4)),
+    match file_system.steps(path) {
+        Ok(path_components) => Ok(accounts.reaches(account, &path_components, READ)),
         Err(FileReadError::Absent) => Ok(false),
         Err(error) => Err(error),
     }

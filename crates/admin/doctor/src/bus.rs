@@ -5,7 +5,7 @@ use super::rights::OUR_RULE;
 use super::units::{UnitPropertyMap, property};
 use std::path::Path;
 use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 pub const SOCKET: &str = "/run/dbus/system_bus_socket";
 /// The oldest supported systemd, which is that of Debian 12.
@@ -27,10 +27,14 @@ pub struct BusProbeResults {
     pub connected: Result<(), FileReadError>,
 }
 
-/// Checks systemd, D-Bus and polkit. `rule` is the expected text of the polkit rule, if known.
-pub fn check(node: &FileSystemView, answers: &BusProbeResults, rule: Option<&str>) -> ReportSection {
+/// Checks systemd, D-Bus and polkit. `expected_rule` is the expected text of the polkit rule, if known.
+pub fn check(
+    file_system: &FileSystemView,
+    probe_results: &BusProbeResults,
+    expected_rule: Option<&str>,
+) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Bus);
-    if !is_systemd_running(node) {
+    if !is_systemd_running(file_system) {
         section.error(
             "systemd-absent",
             "PID 1",
@@ -38,11 +42,11 @@ pub fn check(node: &FileSystemView, answers: &BusProbeResults, rule: Option<&str
             "use a node that runs systemd, or try `zeta-bft up`, which does not need it",
         );
     }
-    check_systemd_version(&answers.systemd, &mut section);
-    check_system_bus(node, &answers.connected, &mut section);
-    check_polkit(answers, &mut section);
-    match rule {
-        Some(rule) => check_polkit_rule(node, rule, &mut section),
+    check_systemd_version(&probe_results.systemd, &mut section);
+    check_system_bus(file_system, &probe_results.connected, &mut section);
+    check_polkit(probe_results, &mut section);
+    match expected_rule {
+        Some(expected_rule) => check_polkit_rule(file_system, expected_rule, &mut section),
         None => {
             section.skipped("polkit-rule", "polkit", "rule not checked, because the configuration could not be loaded")
         }
@@ -51,8 +55,8 @@ pub fn check(node: &FileSystemView, answers: &BusProbeResults, rule: Option<&str
 }
 
 /// Whether systemd is the node's init system. This is the test of sd_booted(3).
-pub fn is_systemd_running(node: &FileSystemView) -> bool {
-    node.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == FileKind::Folder)
+pub fn is_systemd_running(file_system: &FileSystemView) -> bool {
+    file_system.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == FileKind::Folder)
 }
 
 /// The major version in the output of `systemctl --version`, which starts like `systemd 258~rc1`.
@@ -62,6 +66,7 @@ fn parse_systemd_version(output: &str) -> Option<u32> {
     digits.parse().ok()
 }
 
+/// Reports a systemd that is too old. `output` is that of `systemctl --version`.
 fn check_systemd_version(output: &Result<String, FileReadError>, section: &mut ReportSection) {
     let version = output.as_deref().ok().and_then(parse_systemd_version);
     match (version, output) {
@@ -77,12 +82,13 @@ fn check_systemd_version(output: &Result<String, FileReadError>, section: &mut R
     }
 }
 
-fn check_system_bus(node: &FileSystemView, connected: &Result<(), FileReadError>, section: &mut ReportSection) {
-    let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus_advice());
-    match (node.look(Path::new(SOCKET)), connected) {
+/// Reports if the system bus has no socket, or if the attempt to connect to it (`connected`) failed.
+fn check_system_bus(file_system: &FileSystemView, connected: &Result<(), FileReadError>, section: &mut ReportSection) {
+    let fix = format!("run `systemctl start dbus.socket`, or {}", current_platform().install_dbus_advice());
+    match (file_system.look(Path::new(SOCKET)), connected) {
         (Err(FileReadError::Absent), _) => {
             let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
-            section.error("bus-absent", "system bus", text, start);
+            section.error("bus-absent", "system bus", text, fix);
         }
         (Err(error), _) => section.skipped("bus-absent", "system bus", error.to_string()),
         (Ok(_), Ok(())) => {}
@@ -92,31 +98,33 @@ fn check_system_bus(node: &FileSystemView, connected: &Result<(), FileReadError>
         (Ok(_), Err(error)) => {
             let text =
                 format!("cannot connect to {SOCKET} ({error}), so agents cannot see units and no repair is possible");
-            section.error("bus-silent", "system bus", text, start);
+            section.error("bus-silent", "system bus", text, fix);
         }
     }
 }
 
-fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
-    let without = "the warden needs polkit to send pages";
-    match answers.polkit_unit.as_ref().map(|unit| (property(unit, "LoadState"), property(unit, "ActiveState"))) {
+/// Reports a polkit that has failed, is not installed, or is too old to read JavaScript rules.
+fn check_polkit(probe_results: &BusProbeResults, section: &mut ReportSection) {
+    let consequence = "the warden needs polkit to send pages";
+    match probe_results.polkit_unit.as_ref().map(|unit| (property(unit, "LoadState"), property(unit, "ActiveState"))) {
         None => section.skipped("polkit", "polkit", "cannot query systemd about polkit.service"),
         Some(("loaded", "failed")) => {
             let fix = "check `journalctl -u polkit`, then run `systemctl restart polkit`";
-            section.error("polkit-failed", "polkit", format!("polkit.service has failed: {without}"), fix);
+            section.error("polkit-failed", "polkit", format!("polkit.service has failed: {consequence}"), fix);
         }
         // An inactive polkit is fine: D-Bus starts it on demand.
         Some(("loaded", _)) => {}
         Some(("", _)) => section.skipped("polkit", "polkit", "systemd reported no LoadState for polkit.service"),
         Some((state, _)) => {
-            let can_unmask = state == "masked" && !platform().is_nixos();
-            let fix = if can_unmask { "systemctl unmask polkit.service" } else { platform().install_polkit_advice() };
-            section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {without}"), fix);
+            let can_unmask = state == "masked" && !current_platform().is_nixos();
+            let fix =
+                if can_unmask { "systemctl unmask polkit.service" } else { current_platform().install_polkit_advice() };
+            section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {consequence}"), fix);
         }
     }
 
     // The format is `pkaction version 0.105` up to 0.120, then `pkaction version 121`.
-    if let Ok(output) = &answers.polkit
+    if let Ok(output) = &probe_results.polkit
         && let Some(version) = output.split_whitespace().last()
         && let Ok(minor) = version.strip_prefix("0.").unwrap_or(version).parse::<u32>()
         && minor < MIN_POLKIT
@@ -127,13 +135,14 @@ fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
     }
 }
 
-/// Checks that zeta-bft's polkit rule is installed and has the text `rule`. Only the first copy found is compared.
-fn check_polkit_rule(node: &FileSystemView, rule: &str, section: &mut ReportSection) {
-    let fix = platform().polkit_rule_advice();
+/// Checks that zeta-bft's polkit rule is installed and has the text `expected_rule`. Only the first copy found is
+/// compared.
+fn check_polkit_rule(file_system: &FileSystemView, expected_rule: &str, section: &mut ReportSection) {
+    let fix = current_platform().polkit_rule_advice();
     for directory in RULE_DIRECTORIES {
         let path = format!("{directory}/{OUR_RULE}");
-        match node.read(&path) {
-            Ok(text) if text.trim() == rule.trim() => return,
+        match file_system.read(&path) {
+            Ok(text) if text.trim() == expected_rule.trim() => return,
             Ok(_) => {
                 let text = "differs from the output of `zeta-bft polkit`: it may block pages or grant too much";
                 return section.error("polkit-rule-differs", &path, text, fix);

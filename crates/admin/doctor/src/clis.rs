@@ -11,7 +11,7 @@ pub const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a diff
 
 /// Finds the model families that more than one persona runs. Returns each family's name with a warning for the
 /// operator.
-pub fn shared_families(settings: &Settings) -> Vec<(String, String)> {
+pub fn shared_model_family_warnings(settings: &Settings) -> Vec<(String, String)> {
     let mut families = BTreeMap::<&str, BTreeMap<&PersonaId, Option<String>>>::new();
     for (id, persona) in &settings.personas {
         for (family, source) in model_families(persona, settings) {
@@ -61,7 +61,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
 
 /// Set-up notes for each configured CLI. They cover requirements that cannot be checked from the configuration, such as
 /// the kind of login.
-pub fn setup_notes(settings: &Settings) -> Vec<String> {
+pub fn cli_setup_notes(settings: &Settings) -> Vec<String> {
     let note = |(id, persona): (&PersonaId, &PersonaSettings)| {
         let cli = persona.cli()?;
         let adapter = preset::adapter(cli);

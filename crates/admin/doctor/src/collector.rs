@@ -24,17 +24,17 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
     for (subject, report) in reports {
         let subject = subject.as_str();
         match report.believed(now) {
-            Ok(facts) if facts.files.unseen.is_empty() => {}
-            Ok(facts) => section.skipped("lookout-unseen", subject, facts.files.unseen.join("; ")),
+            Ok(sample) if sample.files.unseen.is_empty() => {}
+            Ok(sample) => section.skipped("lookout-unseen", subject, sample.files.unseen.join("; ")),
             // A boot ID mismatch is inconclusive, because in a container `doctor` may see a different boot ID from the
             // collector's. Agents are sandboxed like the collector, so they may still accept the collector's report.
             Err(ReportRejection::OtherBoot) => {
                 section.skipped("lookout-unread", subject, ReportRejection::OtherBoot.to_string())
             }
-            Err(disbelief) => {
-                let text = format!("{disbelief}; agents cannot see k3s's error log or detect empty key files");
+            Err(rejection) => {
+                let text = format!("{rejection}; agents cannot see k3s's error log or detect empty key files");
                 let fix = format!("check `journalctl -u {UNIT}`, then run `systemctl restart {UNIT}`");
-                match disbelief {
+                match rejection {
                     ReportRejection::NotRoots(_) | ReportRejection::Writable(_) => {
                         let fix = "find out what changed the file (this takes root access); ".to_owned() + &fix;
                         section.error("lookout-forged", subject, text, fix);
@@ -53,7 +53,7 @@ mod tests {
     use std::time::Duration;
     use zeta_bft_host::clock;
     use zeta_bft_k3s::FileFacts;
-    use zeta_bft_k3s::collector::report::{FRESH, RootFacts, owned_by, publish};
+    use zeta_bft_k3s::collector::report::{FRESH, RootFacts, publish, with_owner_for_tests};
 
     fn found(report: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, FindingLevel)> {
         let mut section = ReportSection::new(CheckGroup::Runtime);
@@ -67,7 +67,7 @@ mod tests {
         let path = dir.path().join("k3s.json");
         let subject = SubjectName::new("k3s").unwrap();
         let me = rustix::process::getuid().as_raw();
-        let report = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
+        let report = with_owner_for_tests(CollectedFile::new(path.clone(), subject.clone()), me);
         let now = clock::now();
         assert_eq!(found(&report, &subject, now), [("lookout-silent", FindingLevel::Warning)]);
         let publish_sample = |unseen: &[&str]| {
@@ -79,7 +79,10 @@ mod tests {
         assert_eq!(found(&report, &subject, now), []);
         let late = now + FRESH + Duration::from_secs(1);
         assert_eq!(found(&report, &subject, late), [("lookout-silent", FindingLevel::Warning)]);
-        assert_eq!(found(&owned_by(report.clone(), me + 1), &subject, now), [("lookout-forged", FindingLevel::Error)]);
+        assert_eq!(
+            found(&with_owner_for_tests(report.clone(), me + 1), &subject, now),
+            [("lookout-forged", FindingLevel::Error)]
+        );
         let facts = RootFacts::default();
         publish(&path, &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
         assert_eq!(found(&report, &subject, now), [("lookout-unread", FindingLevel::Skipped)]);

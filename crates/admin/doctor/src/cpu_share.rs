@@ -4,9 +4,9 @@ use super::finding::ReportSection;
 use super::tools;
 use zeta_bft_host::ownership::FileReadError;
 use zeta_bft_host::tools::systemctl::ShownProperties;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
-const ID: &str = "cpu-weight";
+const FINDING_ID: &str = "cpu-weight";
 const OUR_SLICE: &str = "zetabft.slice";
 const SYSTEM_SLICE: &str = "system.slice";
 /// The weight of a unit that sets none (systemd.resource-control(5)).
@@ -16,23 +16,24 @@ pub(super) async fn query_slice_weights() -> Result<ShownProperties, FileReadErr
     tools::systemctl_show(&[OUR_SLICE, SYSTEM_SLICE], "Id,CPUWeight").await
 }
 
-/// Warns if zeta-bft's slice has a lower CPU weight than `system.slice`. `answer` is from [`query_slice_weights`].
-pub(super) fn check(answer: Result<ShownProperties, FileReadError>, section: &mut ReportSection) {
-    let Some(answer) = section.ok_or_record_skip(ID, OUR_SLICE, answer) else { return };
-    let slices = answer.by_unit();
+/// Warns if zeta-bft's slice has a lower CPU weight than `system.slice`. `slice_properties` is from
+/// [`query_slice_weights`].
+pub(super) fn check(slice_properties: Result<ShownProperties, FileReadError>, section: &mut ReportSection) {
+    let Some(slice_properties) = section.ok_or_record_skip(FINDING_ID, OUR_SLICE, slice_properties) else { return };
+    let slices = slice_properties.by_unit();
     let weight = |slice| Some(slices.get(slice)?.get("CPUWeight")?.parse().unwrap_or(DEFAULT_WEIGHT));
 
     match weight(OUR_SLICE).zip(weight(SYSTEM_SLICE)) {
-        None => section.skipped(ID, OUR_SLICE, "systemd did not report CPUWeight"),
+        None => section.skipped(FINDING_ID, OUR_SLICE, "systemd did not report CPUWeight"),
         Some((ours, system)) if ours < system => {
             let text = format!(
                 "its CPU weight is {ours} and that of {SYSTEM_SLICE} is {system}, so a busy k3s or persona can delay repairs"
             );
             section.warning(
-                ID,
+                FINDING_ID,
                 OUR_SLICE,
                 text,
-                platform().edit_unit_advice(OUR_SLICE, &format!("CPUWeight={system}")),
+                current_platform().edit_unit_advice(OUR_SLICE, &format!("CPUWeight={system}")),
             );
         }
         Some(_) => {}

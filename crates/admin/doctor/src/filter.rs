@@ -35,14 +35,14 @@ impl IpFilter {
 
     /// Whether the allow list has only loopback ranges.
     pub fn allows_loopback_alone(&self) -> bool {
-        self.allowed.iter().all(|prefix| prefix.first.is_loopback())
+        self.allowed.iter().all(|prefix| prefix.network.is_loopback())
     }
 }
 
 /// A range of addresses, as systemd prints it: `10.0.0.0/8`, `::1/128`.
 #[derive(Debug)]
 pub(super) struct IpPrefix {
-    first: IpAddr,
+    network: IpAddr,
     length: u32,
 }
 
@@ -51,6 +51,7 @@ impl IpPrefix {
         text.split_whitespace().filter_map(Self::parse).collect()
     }
 
+    /// Parses `ADDRESS/LENGTH`. A bare address is a range of that one address.
     fn parse(text: &str) -> Option<Self> {
         let (address, length) = match text.split_once('/') {
             Some((address, length)) => (address, Some(length)),
@@ -62,14 +63,15 @@ impl IpPrefix {
             Some(length) => length.parse().ok()?,
             None => bits,
         };
-        (length <= bits).then_some(Self { first, length })
+        (length <= bits).then_some(Self { network: first, length })
     }
 
+    /// Whether `address` is in this range: it has the same IP version and the same first `length` bits.
     pub(super) fn contains(&self, address: IpAddr) -> bool {
-        let same = |a: u128, b: u128, bits: u32| self.length == 0 || (a ^ b) >> (bits - self.length) == 0;
-        match (self.first, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => same(a.to_bits().into(), b.to_bits().into(), 32),
-            (IpAddr::V6(a), IpAddr::V6(b)) => same(a.to_bits(), b.to_bits(), 128),
+        let has_same_prefix = |a: u128, b: u128, bits: u32| self.length == 0 || (a ^ b) >> (bits - self.length) == 0;
+        match (self.network, address) {
+            (IpAddr::V4(a), IpAddr::V4(b)) => has_same_prefix(a.to_bits().into(), b.to_bits().into(), 32),
+            (IpAddr::V6(a), IpAddr::V6(b)) => has_same_prefix(a.to_bits(), b.to_bits(), 128),
             _ => false,
         }
     }

@@ -130,6 +130,7 @@ impl ReportSection {
         self
     }
 
+    /// Adds a finding, unless the section already has an equal one.
     pub(super) fn push(
         &mut self,
         level: FindingLevel,
@@ -145,10 +146,12 @@ impl ReportSection {
         }
     }
 
+    /// Adds an error about `subject`, with its fix.
     pub fn error(&mut self, id: &'static str, subject: &str, text: impl Into<String>, fix: impl Into<String>) {
         self.push(FindingLevel::Error, id, subject, text.into(), Some(fix.into()));
     }
 
+    /// Adds a warning about `subject`, with its fix.
     pub fn warning(&mut self, id: &'static str, subject: &str, text: impl Into<String>, fix: impl Into<String>) {
         self.push(FindingLevel::Warning, id, subject, text.into(), Some(fix.into()));
     }
@@ -242,37 +245,44 @@ impl DoctorReport {
     pub fn render(&self) -> String {
         let mut text = String::new();
         for Finding { group, level, subject, text: message, fix, .. } in &self.findings {
-            let about =
+            let subject_prefix =
                 if subject == group.as_str() { String::new() } else { format!("{}: ", replace_control_chars(subject)) };
-            let _ = writeln!(text, "{:7}  {group}: {about}{}", level.as_str(), replace_control_chars(message));
+            let _ = writeln!(text, "{:7}  {group}: {subject_prefix}{}", level.as_str(), replace_control_chars(message));
             if let Some(fix) = fix {
                 // A finding at level `Ok` is only informational, so its advice is labelled "next" instead of "fix".
-                let word = if *level == FindingLevel::Ok { "next" } else { "fix" };
-                let _ = writeln!(text, "         {word}: {}", replace_control_chars(fix));
+                let label = if *level == FindingLevel::Ok { "next" } else { "fix" };
+                let _ = writeln!(text, "         {label}: {}", replace_control_chars(fix));
             }
         }
         let _ = writeln!(text, "{}", self.summary_line());
         text
     }
 
+    /// The report's last line, which counts the errors, warnings and skipped checks.
     fn summary_line(&self) -> String {
-        let counted = |n: usize, one: &str| match n {
-            1 => format!("1 {one}"),
-            n => format!("{n} {one}s"),
+        let format_count = |n: usize, noun: &str| match n {
+            1 => format!("1 {noun}"),
+            n => format!("{n} {noun}s"),
         };
         let skipped = match self.skipped {
             0 => String::new(),
             n => format!("; {n} not checked"),
         };
-        match self.level {
-            FindingLevel::Error | FindingLevel::Warning => {
-                format!("{}, {}{skipped}", counted(self.errors, "error"), counted(self.warnings, "warning"))
-            }
-            _ if self.findings.iter().any(|finding| finding.id == NODE_WATCH_ID) => {
-                format!("no problems found in zeta-bft; {}{skipped}", counted(self.warnings, "warning"))
-            }
-            _ if self.warnings > 0 => format!("no problems found, apart from the missing heartbeat{skipped}"),
-            FindingLevel::Ok | FindingLevel::Skipped => format!("no problems found{skipped}"),
+        if matches!(self.level, FindingLevel::Error | FindingLevel::Warning) {
+            return format!(
+                "{}, {}{skipped}",
+                format_count(self.errors, "error"),
+                format_count(self.warnings, "warning")
+            );
+        }
+
+        // Two kinds of warning leave the level alone: those about the rest of the node, and the missing heartbeat.
+        if self.findings.iter().any(|finding| finding.id == NODE_WATCH_ID) {
+            format!("no problems found in zeta-bft; {}{skipped}", format_count(self.warnings, "warning"))
+        } else if self.warnings > 0 {
+            format!("no problems found, apart from the missing heartbeat{skipped}")
+        } else {
+            format!("no problems found{skipped}")
         }
     }
 }

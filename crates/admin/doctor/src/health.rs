@@ -2,7 +2,7 @@
 //! subject's health includes the details that `zeta-bft explain` shows.
 
 use super::finding::{FindingLevel, NODE_WATCH_ID, ReportSection};
-use super::runtime::ANSWER_LIMIT;
+use super::runtime::RESPONSE_TIMEOUT;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
@@ -26,13 +26,14 @@ pub(super) async fn check(
 ) {
     let mut problems = listed_problems.to_vec();
     for subject in &view.subjects {
-        if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli(view, subject) {
+        if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli_or_first_tick(view, subject)
+        {
             problems.retain(|problem| !is_health_problem_of(problem, subject));
             continue;
         }
 
         let listed = ListedSubject { view, problems: listed_problems, subject };
-        let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, ANSWER_LIMIT).await.response;
+        let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, RESPONSE_TIMEOUT).await.response;
         if let Some(problem) = problems.iter_mut().find(|problem| is_health_problem_of(problem, subject)) {
             *problem = response.apply_to_problem(problem.clone());
         } else if response.evidence.has_last_tick_failed() {
@@ -41,7 +42,7 @@ pub(super) async fn check(
         }
     }
 
-    // `runtime::check_sessions` reports the agents' problems, each under an ID of its own.
+    // `runtime::check_agent_sessions` reports the agents' problems, each under an ID of its own.
     let others =
         problems.iter().filter(|problem| problem.kind != ProblemKind::Agent && !DISK_KINDS.contains(&problem.kind));
     others.for_each(|problem| report_problem(problem, section));
@@ -50,7 +51,7 @@ pub(super) async fn check(
 }
 
 /// Adds the warden's disk problems to `section`. [`check`] leaves them out, because disks have their own section.
-pub(super) fn check_disks(problems: &[Problem], section: &mut ReportSection) {
+pub(super) fn report_disk_problems(problems: &[Problem], section: &mut ReportSection) {
     problems
         .iter()
         .filter(|problem| DISK_KINDS.contains(&problem.kind))
@@ -59,11 +60,12 @@ pub(super) fn check_disks(problems: &[Problem], section: &mut ReportSection) {
 
 /// Whether a persona is only waiting for its CLI to be installed, or for its first successful tick. No repair follows
 /// in either case.
-fn awaits_cli(view: &QuorumView, persona: &SubjectView) -> bool {
-    let found = health::assess(view, persona);
-    found.awaits_cli() || found.first_tick.is_some()
+fn awaits_cli_or_first_tick(view: &QuorumView, persona: &SubjectView) -> bool {
+    let assessment = health::assess(view, persona);
+    assessment.awaits_cli() || assessment.first_tick.is_some()
 }
 
+/// Whether `problem` is about the health of `subject`.
 fn is_health_problem_of(problem: &Problem, subject: &SubjectView) -> bool {
     problem.kind.is_health() && problem.subject.as_ref() == Some(&subject.name)
 }
@@ -120,6 +122,7 @@ fn append_error_line(text: &str, error: Option<&str>) -> String {
     error.map_or_else(|| text.to_owned(), |line| format!("{text}: \"{line}\""))
 }
 
+/// The fix to print for `problem`: its own next step, or else where to look.
 fn fix_text(problem: &Problem) -> String {
     match (&problem.next_step, &problem.subject) {
         (Some(step), _) => step.clone(),
@@ -132,6 +135,7 @@ fn explain_hint(subject: &str) -> String {
     format!("run `zeta-bft explain {subject}`")
 }
 
+/// Warns if the subject's repairs are paused because it has used up a limit, such as its budget.
 fn report_exhausted_repairs(subject: &SubjectView, section: &mut ReportSection) {
     if let Some(limit) = &subject.held_by
         && subject.is_out_of_repairs()
@@ -146,7 +150,7 @@ fn report_exhausted_repairs(subject: &SubjectView, section: &mut ReportSection) 
 /// Reports an error if every persona is failing or blocked, which suggests a shared cause. A persona that lacks its CLI
 /// does not count as failing, because that cause is its own.
 fn report_if_no_persona_works(view: &QuorumView, problems: &[Problem], section: &mut ReportSection) {
-    let is_fault = |problem: &Problem| NOT_WORKING_KINDS.contains(&problem.kind) && !problem.is_held_down();
+    let is_fault = |problem: &Problem| NOT_WORKING_KINDS.contains(&problem.kind) && !problem.is_down_under_hold();
     let is_listed =
         |persona| problems.iter().any(|problem| is_health_problem_of(problem, persona) && is_fault(problem));
     let is_down = |persona| is_listed(persona) && !health::assess(view, persona).awaits_cli();
@@ -186,7 +190,7 @@ mod tests {
     #[test]
     fn the_disks_are_not_called_ok_beside_a_full_volume() {
         let mut section = ReportSection::new(CheckGroup::Disk).summed_up("free: plenty");
-        check_disks(
+        report_disk_problems(
             &[Problem::new(ProblemKind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")],
             &mut section,
         );

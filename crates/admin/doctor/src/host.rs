@@ -7,15 +7,16 @@ use std::time::Duration;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 use zeta_bft_journal::{MAX_FILE, RESERVE};
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// 2026-01-01 as Unix time. This program was released later, so an earlier system time must be wrong.
 const FIRST_RELEASE: Duration = Duration::from_secs(1_767_225_600);
-const LOW_BYTES: u64 = 64 * 1024 * 1024;
-const LOW_INODES: u64 = 1000;
+const LOW_FREE_BYTES: u64 = 64 * 1024 * 1024;
+const LOW_FREE_INODES: u64 = 1000;
 const SYNCHRONISED_MARKER: &str = "/run/systemd/timesync/synchronized";
 const MIN_KERNEL: (u32, u32) = (5, 3);
 
+/// One reading of each of the host's clocks.
 #[derive(Clone, Debug)]
 pub struct HostClocks {
     /// The time since boot, including suspends (`CLOCK_BOOTTIME`).
@@ -32,10 +33,10 @@ pub struct HostClocks {
 }
 
 /// Checks that the boot ID is readable, and that the clocks are consistent, not in the past, and synchronised.
-pub fn check_clocks(node: &FileSystemView, clocks: &HostClocks) -> ReportSection {
+pub fn check_clocks(file_system: &FileSystemView, clocks: &HostClocks) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Clock);
     let file = "/proc/sys/kernel/random/boot_id";
-    let problem = match node.read(file).as_deref().map(str::trim) {
+    let problem = match file_system.read(file).as_deref().map(str::trim) {
         Ok(text) if is_uuid(text) => None,
         Ok(text) => Some((format!("{file} contains {text:?}, which is not a UUID"), "mount procfs on /proc")),
         Err(error) => Some((format!("cannot read {file} ({error})"), "mount /proc")),
@@ -59,26 +60,26 @@ pub fn check_clocks(node: &FileSystemView, clocks: &HostClocks) -> ReportSection
 
     let earliest = clocks.program_made.map_or(FIRST_RELEASE, |made| made.max(FIRST_RELEASE));
     if clocks.unix < earliest {
-        let [is, earliest] = [clocks.unix, earliest].map(|time| zeta_bft_host::dates::rfc3339_s(time.as_secs()));
+        let [now_text, earliest] = [clocks.unix, earliest].map(|time| zeta_bft_host::dates::rfc3339_s(time.as_secs()));
         section.error(
             "clock-past",
             "system time",
             format!(
-                "{is} is earlier than this program's build date ({earliest}); TLS certificates and vendor logins \
+                "{now_text} is earlier than this program's build date ({earliest}); TLS certificates and vendor logins \
                  will fail, and receipts get wrong dates"
             ),
-            format!("{}; if this recurs, replace the hardware clock's battery", platform().sync_clock_advice()),
+            format!("{}; if this recurs, replace the hardware clock's battery", current_platform().sync_clock_advice()),
         );
     }
 
     match clocks.synchronised {
         Some(true) => {}
-        None if node.look(Path::new(SYNCHRONISED_MARKER)).is_ok() => {}
+        None if file_system.look(Path::new(SYNCHRONISED_MARKER)).is_ok() => {}
         Some(false) => section.warning(
             "clock-unsynchronised",
             "system time",
             "not synchronised; drift makes receipt dates wrong and can break vendor logins",
-            format!("{}, or install chrony", platform().sync_clock_advice()),
+            format!("{}, or install chrony", current_platform().sync_clock_advice()),
         ),
         None => section.skipped(
             "clock-unsynchronised",
@@ -95,6 +96,7 @@ fn is_uuid(text: &str) -> bool {
     text.len() == 36 && hex.clone().count() == 32 && hex.clone().all(|b| b.is_ascii_hexdigit())
 }
 
+/// The free space of one file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreeSpace {
     /// Bytes available to unprivileged users.
@@ -119,14 +121,14 @@ impl FreeSpace {
 /// Checks the free space of each directory, and the journal's size in bytes.
 pub fn check_disk_space(
     spaces: &[(String, Result<FreeSpace, FileReadError>)],
-    journal: &Result<u64, FileReadError>,
+    journal_bytes: &Result<u64, FileReadError>,
 ) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Disk);
     let mut free = Vec::new();
     for (path, space) in spaces {
         let Some(space) = section.ok_or_record_skip("disk", path, space.clone()) else { continue };
-        let left = format_mebibytes(space.bytes);
-        free.push(format!("{left} in {path}"));
+        let free_text = format_mebibytes(space.bytes);
+        free.push(format!("{free_text} in {path}"));
 
         if space.read_only {
             let text = "mounted read-only; repairs stop when the journal cannot be written";
@@ -140,16 +142,16 @@ pub fn check_disk_space(
 
         let fix = format!("find the disk with `df -h {path}`, and free some space on it or enlarge it");
         if space.bytes < RESERVE {
-            let text = format!("only {left} free; repairs stop when the journal cannot be written");
+            let text = format!("only {free_text} free; repairs stop when the journal cannot be written");
             section.error("disk-full", path, text, fix);
-        } else if space.bytes < LOW_BYTES {
+        } else if space.bytes < LOW_FREE_BYTES {
             let text = format!(
-                "only {left} free; k3s and the vendor CLIs may fail, and on ZFS or bcachefs so may the journal"
+                "only {free_text} free; k3s and the vendor CLIs may fail, and on ZFS or bcachefs so may the journal"
             );
             section.warning("disk-low", path, text, fix);
         }
 
-        if let Some(files) = space.files.filter(|files| *files < LOW_INODES) {
+        if let Some(files) = space.files.filter(|files| *files < LOW_FREE_INODES) {
             let text = format!("only {files} inodes are free");
             section.warning(
                 "inodes-low",
@@ -161,16 +163,16 @@ pub fn check_disk_space(
     }
 
     // Treat a missing journal as empty here, because the configuration checks already report it.
-    let size = section.present_or_record_skip("journal-size", "journal", journal.clone()).unwrap_or(0);
-    let shown = format_mebibytes(size);
+    let size = section.present_or_record_skip("journal-size", "journal", journal_bytes.clone()).unwrap_or(0);
+    let size_text = format_mebibytes(size);
     let limit = format_mebibytes(MAX_FILE);
     if size > MAX_FILE {
-        let text = format!("its size is {shown}, above the limit of {limit}; the warden will not start");
+        let text = format!("its size is {size_text}, above the limit of {limit}; the warden will not start");
         let fix =
             format!("restore the journal from a backup, or start a new one (see {})", manual::page_path("recovery.md"));
         section.error("journal-size", "journal", text, fix);
     } else if size > MAX_FILE / 2 {
-        let text = format!("its size is {shown}; the warden should have compacted it");
+        let text = format!("its size is {size_text}; the warden should have compacted it");
         section.warning("journal-size", "journal", text, "restart the warden: `systemctl restart zeta-bft-warden`");
     }
 
@@ -182,9 +184,9 @@ fn format_mebibytes(bytes: u64) -> String {
 }
 
 /// Checks the kernel's version, its scheduler statistics, and how cgroups and `/proc` are mounted.
-pub fn check_kernel(node: &FileSystemView) -> ReportSection {
-    let mut section = check_kernel_for_up(node);
-    match node.read("/proc/self/mounts") {
+pub fn check_kernel(file_system: &FileSystemView) -> ReportSection {
+    let mut section = check_kernel_for_up(file_system);
+    match file_system.read("/proc/self/mounts") {
         Ok(mounts) => check_mounts(&mounts, &mut section),
         Err(error) => section.skipped("mounts", "/proc/self/mounts", error.to_string()),
     }
@@ -194,9 +196,9 @@ pub fn check_kernel(node: &FileSystemView) -> ReportSection {
 
 /// Checks only the kernel features that `zeta-bft up` needs. The cgroup and `hidepid` checks are left out, because `up`
 /// uses no cgroups and runs everything as one user.
-pub(super) fn check_kernel_for_up(node: &FileSystemView) -> ReportSection {
+pub(super) fn check_kernel_for_up(file_system: &FileSystemView) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Kernel);
-    if let Err(error) = node.read("/proc/self/schedstat") {
+    if let Err(error) = file_system.read("/proc/self/schedstat") {
         let text = format!(
             "cannot be read ({error}); a hung process cannot be told from one that waits for a CPU, so hangs \
              are not repaired"
@@ -204,7 +206,7 @@ pub(super) fn check_kernel_for_up(node: &FileSystemView) -> ReportSection {
         section.warning("schedstat", "/proc/PID/schedstat", text, "use a kernel with CONFIG_SCHED_INFO");
     }
 
-    let release = section.ok_or_record_skip("kernel-old", "kernel", node.read("/proc/sys/kernel/osrelease"));
+    let release = section.ok_or_record_skip("kernel-old", "kernel", file_system.read("/proc/sys/kernel/osrelease"));
     let Some(release) = release.as_deref().map(str::trim) else { return section };
     match parse_kernel_version(release) {
         Some(version) if version < MIN_KERNEL => section.error(
@@ -219,6 +221,7 @@ pub(super) fn check_kernel_for_up(node: &FileSystemView) -> ReportSection {
     section.summed_up(format!("Linux {release}, scheduler statistics are readable"))
 }
 
+/// The major and minor version in a release such as `6.1.0-18-amd64`.
 fn parse_kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))

@@ -1,8 +1,8 @@
 //! `zeta-bft doctor`: checks a node and reports each problem with its fix.
 //!
 //! * It changes nothing and never runs a persona's program.
-//! * Each check is a function of its inputs: files are read through [`FileSystemView`], and the output of programs and daemons is
-//!   passed in. This module and [`tools`] collect those inputs.
+//! * Each check is a function of its inputs: files are read through [`FileSystemView`], and the output of programs and
+//!   daemons is passed in. This module and [`tools`] collect those inputs.
 //! * A check that cannot run is [`finding::FindingLevel::Skipped`] with the reason. It never counts as passed.
 //! * Each finding has a stable `id`.
 
@@ -45,10 +45,10 @@ use units::UnitPropertyMap;
 use zeta_bft_config::{self as config, Settings, polkit};
 use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
-use zeta_bft_host::paths::{Paths, ServiceManager, with_fallback};
+use zeta_bft_host::paths::{Paths, ServiceManager, with_config_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_published::warnings::PublishedWarnings;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::site::LocalSetup;
@@ -70,68 +70,81 @@ pub struct WardenAnswers {
 }
 
 /// Runs all checks, one section per group.
-pub async fn examine(paths: &Paths, asked: &WardenAnswers) -> Vec<ReportSection> {
+pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers) -> Vec<ReportSection> {
     // `WardenAnswers` lacks the warden's list of problems, so derive the subjects' problems as the warden does.
-    let site = LocalSetup::default();
+    let local_setup = LocalSetup::default();
     let mut problems = Vec::new();
-    if let Ok(view) = &asked.view {
-        problems.extend(view.subjects.iter().filter_map(|subject| committee::subject_problem(view, subject, &site)));
+    if let Ok(view) = &warden_answers.view {
+        problems
+            .extend(view.subjects.iter().filter_map(|subject| committee::subject_problem(view, subject, &local_setup)));
     }
-    examine_with_problems(paths, asked, &problems).await
+    examine_with_problems(paths, warden_answers, &problems).await
 }
 
-/// Like [`examine`], but reports the `problems` that the warden has listed.
-pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problems: &[Problem]) -> Vec<ReportSection> {
-    let node = FileSystemView::this();
-    let on_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
+/// Runs all checks, one section per group, and also reports the `problems` that the warden has listed. A check that
+/// needs a valid configuration or an installed node is recorded as skipped without one.
+pub async fn examine_with_problems(
+    paths: &Paths,
+    warden_answers: &WardenAnswers,
+    problems: &[Problem],
+) -> Vec<ReportSection> {
+    let file_system = FileSystemView::this();
+    let is_installed_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let loaded = config::load(paths);
-    let mut accounts = Accounts::of(&node);
+    let mut accounts = Accounts::of(&file_system);
     let settings = loaded.as_ref().ok();
-    let mut cast = DaemonUsers::default();
-    if on_node && let Ok(accounts) = &mut accounts {
-        cast = DaemonUsers::resolve(settings, accounts);
+    let mut daemon_users = DaemonUsers::default();
+    if is_installed_node && let Ok(accounts) = &mut accounts {
+        daemon_users = DaemonUsers::look_up(settings, accounts);
     }
-    let known = (&cast, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
+    let users_and_accounts = (&daemon_users, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
 
-    let units = query_unit_properties(&node, settings, on_node).await;
+    let units = query_unit_properties(&file_system, settings, is_installed_node).await;
     let without_wrapper = match (settings, &units) {
-        (Some(settings), Ok(units)) => units::without_wrapper(settings, units),
+        (Some(settings), Ok(units)) => units::units_without_wrapper(settings, units),
         _ => Vec::new(),
     };
 
     let mut configuration = match &loaded {
-        Ok(settings) => set_up::check(&node, settings),
+        Ok(settings) => set_up::check(&file_system, settings),
         Err(error) => set_up::report_load_error(error),
     };
     set_up::check_unfinished_change(paths, &mut configuration);
-    if on_node && let Ok(accounts) = &accounts {
-        set_up::check_owners(&node, paths, &cast, accounts, &mut configuration);
+    if is_installed_node && let Ok(accounts) = &accounts {
+        set_up::check_owners(&file_system, paths, &daemon_users, accounts, &mut configuration);
         if settings.is_some() {
             set_up::check_fallback_directory(paths, &mut configuration);
         }
     }
     let mut without_cli = Vec::new();
     if let Some(settings) = settings {
-        without_cli =
-            programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration)
-                .await;
+        without_cli = programs::check(
+            &file_system,
+            settings,
+            units.as_ref().unwrap_or(&BTreeMap::new()),
+            users_and_accounts,
+            &mut configuration,
+        )
+        .await;
     }
 
     let mut sections = vec![configuration];
     if let Some(settings) = settings {
         let stopped = units.as_ref().map(|units| units::stopped_personas(settings, units)).unwrap_or_default();
         sections.extend(permissions::check(settings, &stopped));
-        if on_node {
-            sections.extend(recommended::check(settings, &stopped, platform()));
+        if is_installed_node {
+            sections.extend(recommended::check(settings, &stopped, current_platform()));
         }
     }
-    if on_node {
+    if is_installed_node {
         match &accounts {
-            Ok(accounts) => sections.extend(check_installed_node(&node, settings, (&cast, accounts), &units).await),
+            Ok(accounts) => {
+                sections.extend(check_installed_node(&file_system, settings, (&daemon_users, accounts), &units).await)
+            }
             Err(error) => {
                 let why = format!("cannot list users and groups: {error}");
                 sections.extend(GROUPS_NEEDING_ACCOUNTS.map(|group| ReportSection::skipped_whole(group, &why)));
-                sections.push(check_bus(&node, settings, None).await);
+                sections.push(check_bus(&file_system, settings, None).await);
             }
         }
     } else {
@@ -149,12 +162,13 @@ pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problem
             let mut daemons = runtime::probe_daemons(settings).await;
             daemons.retain(|daemon| !without_wrapper.contains(&daemon.unit));
             let start = start::StartAdvice::new(settings, units.unwrap_or_default());
-            let mut section = runtime::check(&node, paths, &daemons, &asked.view, known, &start);
+            let mut section =
+                runtime::check(&file_system, paths, &daemons, &warden_answers.view, users_and_accounts, &start);
 
-            if on_node {
+            if is_installed_node {
                 collector::check(&collector::report_files(settings), clock::now(), &mut section);
             }
-            if let Ok(view) = &asked.view {
+            if let Ok(view) = &warden_answers.view {
                 health::check(paths, view, problems, &without_cli, &mut section).await;
             }
             if let Some(fleet) = &settings.fleet {
@@ -165,29 +179,29 @@ pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problem
         None => {
             // The warden runs on the last valid configuration, so its problems can still be shown.
             let mut section = ReportSection::skipped_whole(CheckGroup::Runtime, NO_SETTINGS);
-            if let Ok(view) = &asked.view {
-                health::check(&with_fallback(paths.clone()), view, problems, &without_cli, &mut section).await;
+            if let Ok(view) = &warden_answers.view {
+                health::check(&with_config_fallback(paths.clone()), view, problems, &without_cli, &mut section).await;
             }
             section
         }
     });
 
-    if asked.view.is_ok()
+    if warden_answers.view.is_ok()
         && let Some(settings) = settings
     {
         sections.extend(runtime::status_page_note(settings));
     }
 
-    sections.push(host::check_clocks(&node, &read_clocks().await));
+    sections.push(host::check_clocks(&file_system, &read_clocks().await));
     sections.push(check_disks(paths, settings, problems));
-    let is_up = !on_node && asked.view.is_ok();
-    sections.push(if is_up { host::check_kernel_for_up(&node) } else { host::check_kernel(&node) });
-    if on_node && bus::is_systemd_running(&node) {
-        sections.push(watchdog::check(&node, watchdog::query_settings().await));
+    let is_up = !is_installed_node && warden_answers.view.is_ok();
+    sections.push(if is_up { host::check_kernel_for_up(&file_system) } else { host::check_kernel(&file_system) });
+    if is_installed_node && bus::is_systemd_running(&file_system) {
+        sections.push(watchdog::check(&file_system, watchdog::query_watchdog_settings().await));
     }
 
     sections.push(match settings {
-        Some(settings) => mode::check(settings, asked),
+        Some(settings) => mode::check(settings, warden_answers),
         None => ReportSection::skipped_whole(CheckGroup::Mode, NO_SETTINGS),
     });
     sections
@@ -195,11 +209,11 @@ pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problem
 
 /// Asks systemd for the properties of the configured units and of polkit.
 async fn query_unit_properties(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     settings: Option<&Settings>,
-    on_node: bool,
+    is_installed_node: bool,
 ) -> Result<BTreeMap<String, UnitPropertyMap>, FileReadError> {
-    if !on_node || !bus::is_systemd_running(node) {
+    if !is_installed_node || !bus::is_systemd_running(file_system) {
         return Err(FileReadError::Other("systemd is not PID 1".into()));
     }
     let wanted = settings.map(units::required_units).unwrap_or_default();
@@ -208,21 +222,21 @@ async fn query_unit_properties(
 
 /// The checks that apply only to an installed node: users, their rights, units, k3s and D-Bus.
 async fn check_installed_node(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     settings: Option<&Settings>,
-    (cast, accounts): (&DaemonUsers, &Accounts),
-    reported: &Result<BTreeMap<String, UnitPropertyMap>, FileReadError>,
+    (daemon_users, accounts): (&DaemonUsers, &Accounts),
+    properties_by_unit: &Result<BTreeMap<String, UnitPropertyMap>, FileReadError>,
 ) -> Vec<ReportSection> {
     let wanted = settings.map(units::required_units).unwrap_or_default();
-    let files = reported.as_ref().map(units::unit_files).unwrap_or_default();
+    let files = properties_by_unit.as_ref().map(units::unit_files).unwrap_or_default();
 
     let mut rights = ReportSection::new(CheckGroup::Rights);
-    let sudo = query_sudo_rights(cast, accounts).await;
-    rights::check_users(node, cast, accounts, &sudo, &mut rights);
+    let sudo = query_sudo_rights(daemon_users, accounts).await;
+    rights::check_users(file_system, daemon_users, accounts, &sudo, &mut rights);
     let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/usr/bin/zeta-bft"));
-    rights::check_files(node, settings, &program, &files, accounts, &mut rights);
-    if let Ok(reported) = reported
-        && let Some(missing) = units::missing_executor_program(node, reported)
+    rights::check_files(file_system, settings, &program, &files, accounts, &mut rights);
+    if let Ok(properties_by_unit) = properties_by_unit
+        && let Some(missing) = units::missing_executor_program(file_system, properties_by_unit)
     {
         let fix = "install zeta-bft-root beside zeta-bft, or reinstall the package";
         rights.error(
@@ -235,16 +249,19 @@ async fn check_installed_node(
 
     let mut sections = vec![
         match settings {
-            Some(settings) => users::check(cast, accounts, !settings.isolation),
+            Some(settings) => {
+                let may_share_uid = !settings.isolation;
+                users::check(daemon_users, accounts, may_share_uid)
+            }
             None => ReportSection::skipped_whole(CheckGroup::Users, NO_SETTINGS),
         },
         rights.summed_up("no persona can become root through a group, sudo, a socket or a writable file"),
-        match (settings, reported) {
+        match (settings, properties_by_unit) {
             (None, _) => ReportSection::skipped_whole(CheckGroup::Units, NO_SETTINGS),
             (_, Err(error)) => ReportSection::skipped_whole(CheckGroup::Units, &error.to_string()),
-            (Some(settings), Ok(reported)) => {
-                let mut section = units::check(&wanted, reported, cast, accounts);
-                tcp::check_ip_filters(settings, reported, &mut section);
+            (Some(settings), Ok(properties_by_unit)) => {
+                let mut section = units::check(&wanted, properties_by_unit, daemon_users, accounts);
+                tcp::check_ip_filters(settings, properties_by_unit, &mut section);
                 cpu_share::check(cpu_share::query_slice_weights().await, &mut section);
                 probes::check(settings, &mut section).await;
                 section
@@ -253,25 +270,32 @@ async fn check_installed_node(
     ];
 
     if let Some(settings) = settings.filter(|settings| !settings.k3s.is_empty()) {
-        let properties = reported.as_ref().ok();
+        let properties = properties_by_unit.as_ref().ok();
         let subjects = settings.policy.subjects.values();
         let agents: Vec<_> = subjects
-            .filter_map(|subject| k3s::agent_unit(&subject.kind, &subject.unit, cast, accounts, properties))
+            .filter_map(|subject| k3s::agent_unit(&subject.kind, &subject.unit, daemon_users, accounts, properties))
             .collect();
-        let facts =
-            k3s::K3sCheckInputs { node, cast, accounts, agents: &agents, now: clock::since_unix_epoch().as_secs() };
-        sections.push(k3s::check(&facts, &settings.k3s));
+        let inputs = k3s::K3sCheckInputs {
+            file_system,
+            daemon_users,
+            accounts,
+            agents: &agents,
+            now: clock::since_unix_epoch().as_secs(),
+        };
+        sections.push(k3s::check(&inputs, &settings.k3s));
         sections.extend(k3s::note_unwatched_pods(settings));
         sections.extend(k3s::note_unreadable_events(settings).await);
     }
 
-    let polkit_unit = reported.as_ref().ok().and_then(|reported| reported.get(POLKIT_UNIT).cloned());
-    sections.push(check_bus(node, settings, polkit_unit).await);
+    let polkit_unit =
+        properties_by_unit.as_ref().ok().and_then(|properties_by_unit| properties_by_unit.get(POLKIT_UNIT).cloned());
+    sections.push(check_bus(file_system, settings, polkit_unit).await);
     sections
 }
 
+/// Probes systemd, polkit and the system bus, and checks the results.
 async fn check_bus(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     settings: Option<&Settings>,
     polkit_unit: Option<UnitPropertyMap>,
 ) -> ReportSection {
@@ -282,25 +306,29 @@ async fn check_bus(
         connected: runtime::connect(Path::new(bus::SOCKET)).await,
     };
     let rule = settings.map(|_| polkit::rule());
-    bus::check(node, &answers, rule.as_deref())
+    bus::check(file_system, &answers, rule.as_deref())
 }
 
 /// Each user's rights according to `sudo -l`. Users whose rights could not be listed are absent.
-pub async fn query_sudo_rights(cast: &DaemonUsers, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
-    let mut reported = BTreeMap::new();
+pub async fn query_sudo_rights(
+    daemon_users: &DaemonUsers,
+    accounts: &Accounts,
+) -> BTreeMap<String, sudoers::SudoRights> {
+    let mut rights_by_user = BTreeMap::new();
     // Skip the query unless running as root, because sudo would ask any other user for a password.
     if !rustix::process::geteuid().is_root() {
-        return reported;
+        return rights_by_user;
     }
-    for (_, account) in cast.accounts(accounts) {
+    for (_, account) in daemon_users.accounts(accounts) {
         let answer = tools::read_output(&["sudo", "-n", "-l", "-U", &account.name]).await;
         if let Some(rights) = answer.ok().and_then(|answer| sudoers::of_sudo(&answer)) {
-            reported.insert(account.name.clone(), rights);
+            rights_by_user.insert(account.name.clone(), rights);
         }
     }
-    reported
+    rights_by_user
 }
 
+/// Reads the host's clocks, this program's modification time, and whether the system time is synchronised.
 async fn read_clocks() -> host::HostClocks {
     let since_1970 = |path: PathBuf| std::fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
     let answer = tools::read_output(&["timedatectl", "show", "--property=NTPSynchronized"]).await.unwrap_or_default();
@@ -310,7 +338,7 @@ async fn read_clocks() -> host::HostClocks {
         boottime: Duration::from_nanos(clock::now().as_nanos()),
         unix: clock::since_unix_epoch(),
         program_made: std::env::current_exe().ok().and_then(since_1970),
-        synchronised: tools::find_value(&answer, "NTPSynchronized").map(|reported| reported == "yes"),
+        synchronised: tools::find_value(&answer, "NTPSynchronized").map(|value| value == "yes"),
     }
 }
 
@@ -321,11 +349,12 @@ fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem])
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
     let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(FileReadError::from);
     let mut section = host::check_disk_space(&spaces, &journal);
-    health::check_disks(problems, &mut section);
+    health::report_disk_problems(problems, &mut section);
 
     let personas = settings.into_iter().flat_map(|settings| settings.personas.keys());
-    for path in
-        personas.filter_map(|persona| PublishedWarnings::read_for_node(paths, persona)).flat_map(|it| it.unmeasured)
+    for path in personas
+        .filter_map(|persona| PublishedWarnings::read_for_node(paths, persona))
+        .flat_map(|warnings| warnings.unmeasured)
     {
         let text = "no agent or wrapper can measure this disk, so it gets no `disk_low` warning; check it with `df`";
         section.skipped("disk-unwatched", &zeta_bft_untrusted::safe_line(&path), text);

@@ -14,14 +14,15 @@ use tokio::net::TcpStream;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::read_listener_uids;
-use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, read_body};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, ReceivedBody, read_body};
+use zeta_bft_settings::platform::current_platform;
 
 /// Time limit for connecting, and again for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of response bytes to read.
 const MAX_RESPONSE: usize = 4 * 1024 * 1024;
 
+/// Why a daemon's metrics cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScrapeError {
     /// Another process holds the metrics port.
@@ -51,7 +52,7 @@ pub(super) async fn scrape(role: &DaemonRole, address: SocketAddr, is_bound: boo
     let stream = stream.map_err(|error| error.to_string())?;
 
     match MetricsPage::fetch(stream, address, TIMEOUT).await {
-        Ok(page) if is_served_by(role, &page, is_bound) => Ok(()),
+        Ok(page) if is_page_of_daemon(role, &page, is_bound) => Ok(()),
         Err(why) if is_bound => Err(why.into()),
         _ => Err(ScrapeError::PortTaken),
     }
@@ -62,8 +63,9 @@ pub(super) async fn scrape(role: &DaemonRole, address: SocketAddr, is_bound: boo
 pub(super) struct MetricsPage(String);
 
 impl MetricsPage {
-    pub(super) async fn fetch(stream: TcpStream, address: SocketAddr, limit: Duration) -> Result<Self, String> {
-        let deadline = clock::deadline(limit);
+    /// Sends `GET /metrics` over `stream`, and reads the response within `timeout`.
+    pub(super) async fn fetch(stream: TcpStream, address: SocketAddr, timeout: Duration) -> Result<Self, String> {
+        let deadline = clock::deadline(timeout);
         let request = Request::get("/metrics").header(HOST, address.to_string()).header(CONNECTION, "close");
         let request = request.body(String::new()).expect("a socket address is a valid header value");
 
@@ -72,12 +74,13 @@ impl MetricsPage {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.is_parse() || error.is_incomplete_message() => return Ok(Self::default()),
             Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(timeout_text(limit)),
+            Err(_) => return Err(timeout_text(timeout)),
         };
 
-        let (body, is_whole) = read_body(response.into_body(), MAX_RESPONSE, deadline).await;
+        let ReceivedBody { bytes: body, is_complete: is_whole } =
+            read_body(response.into_body(), MAX_RESPONSE, deadline).await;
         if !is_whole && clock::is_past(deadline) {
-            return Err(timeout_text(limit));
+            return Err(timeout_text(timeout));
         }
         Ok(Self(String::from_utf8_lossy(&body).into_owned()))
     }
@@ -88,12 +91,12 @@ impl MetricsPage {
     }
 }
 
-fn timeout_text(limit: Duration) -> String {
-    format!("no response within {} s", limit.as_secs())
+fn timeout_text(timeout: Duration) -> String {
+    format!("no response within {} s", timeout.as_secs())
 }
 
 /// Whether `page` has a series that only the daemon of this `role` exports.
-fn is_served_by(role: &DaemonRole, page: &MetricsPage, is_bound: bool) -> bool {
+fn is_page_of_daemon(role: &DaemonRole, page: &MetricsPage, is_bound: bool) -> bool {
     match role {
         DaemonRole::Wrapper(persona) => page.has_series(&format!("zeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
         // An agent's metrics do not name its persona, so also require that this agent has bound the port.
@@ -123,12 +126,12 @@ pub(super) fn report_scrape_failure(
     if *why == ScrapeError::PortTaken {
         let setting = match role {
             DaemonRole::Agent(persona) => {
-                platform().setting_name(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
+                current_platform().setting_name(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
             }
             DaemonRole::Wrapper(persona) => {
-                platform().setting_name(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
+                current_platform().setting_name(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
             }
-            DaemonRole::Warden | DaemonRole::Page => platform()
+            DaemonRole::Warden | DaemonRole::Page => current_platform()
                 .setting_name("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden"),
         };
 
@@ -141,7 +144,10 @@ pub(super) fn report_scrape_failure(
             "scrape-silent",
             &who,
             text,
-            format!("check the log of {unit}, and {}", platform().setting_name("[metrics] in node.toml", "metrics")),
+            format!(
+                "check the log of {unit}, and {}",
+                current_platform().setting_name("[metrics] in node.toml", "metrics")
+            ),
         );
     }
 }

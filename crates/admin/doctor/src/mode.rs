@@ -9,20 +9,21 @@ use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const APPLY_FIX: &str = "run `zeta-bft apply`";
 
 /// Reports the mode. Warns if the warden runs in another mode, if drill mode is on, or if pages or the heartbeat are
 /// not set up.
-pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
+pub fn check(settings: &Settings, warden_answers: &WardenAnswers) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Mode);
-    let written = settings.policy.mode;
-    if let Ok(running) = &asked.view
+    let configured_mode = settings.policy.mode;
+    if let Ok(running) = &warden_answers.view
         && running.verified
-        && running.mode != written
+        && running.mode != configured_mode
     {
-        let text = format!("the warden is running in {} mode, but node.toml says {}", running.mode, written.as_str());
+        let text =
+            format!("the warden is running in {} mode, but node.toml says {}", running.mode, configured_mode.as_str());
         section.warning("mode-not-in-force", "mode", text, APPLY_FIX);
     }
 
@@ -33,8 +34,8 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
             "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
             format!(
                 "remove {}, then {}",
-                platform().setting_name("[policy.drill] from node.toml", "policy.drill"),
-                platform().apply_advice()
+                current_platform().setting_name("[policy.drill] from node.toml", "policy.drill"),
+                current_platform().apply_config_advice()
             ),
         );
     }
@@ -47,8 +48,8 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
         let file = settings.paths.node_toml();
         let fix = format!(
             "{}, then {} and run `zeta-bft test-page`",
-            platform().add_table_advice("page", file),
-            platform().apply_advice()
+            current_platform().add_table_advice("page", file),
+            current_platform().apply_config_advice()
         );
         section.warning("no-page", "page", text, fix);
     }
@@ -57,44 +58,44 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
         && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd
     {
         let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
-        let setting = platform().setting_name("`heartbeat` under [page] in node.toml", "page.heartbeat");
+        let setting = current_platform().setting_name("`heartbeat` under [page] in node.toml", "page.heartbeat");
         let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page_path("paging.md"));
         section.warning(NO_HEARTBEAT_ID, "page", text, fix);
     }
 
     match settings.policy.mode {
         Mode::Act => return section.summed_up("act: faults confirmed by a quorum are repaired"),
-        Mode::Observe => report_would_act(&asked.history, &mut section),
+        Mode::Observe => report_observed_repairs(&warden_answers.history, &mut section),
     }
     section
 }
 
 /// Notes that repairs are disabled, and lists those that would have been made, by subject, fault and action.
-fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut ReportSection) {
-    let switch = format!("to enable repairs, {}", platform().set_mode_advice("zeta-bft", "act"));
+fn report_observed_repairs(history: &Result<Vec<HistoryEntry>, String>, section: &mut ReportSection) {
+    let enable_advice = format!("to enable repairs, {}", current_platform().set_mode_advice("zeta-bft", "act"));
     let entries = match history {
         Ok(entries) => {
             entries.iter().filter_map(zeta_bft_status::runbooks::record::to_repair_entry).collect::<Vec<_>>()
         }
         Err(why) => {
-            section.note("observe", "observe", "repairs are disabled", Some(switch));
+            section.note("observe", "observe", "repairs are disabled", Some(enable_advice));
             let text = format!("cannot read the history from the warden: {why}");
             return section.skipped("would-act", "history", text);
         }
     };
 
-    let mut would = BTreeMap::<_, Vec<_>>::new();
+    let mut would_act_entries = BTreeMap::<_, Vec<_>>::new();
     for entry in entries.iter().filter(|entry| entry.kind == ReceiptKind::WouldAct) {
-        would.entry((&entry.subject, entry.fault_class.as_str(), &entry.action)).or_default().push(entry);
+        would_act_entries.entry((&entry.subject, entry.fault_class.as_str(), &entry.action)).or_default().push(entry);
     }
 
-    let summary = match would.values().map(Vec::len).sum::<usize>() {
+    let summary = match would_act_entries.values().map(Vec::len).sum::<usize>() {
         0 => "repairs are disabled; none would have been made so far".to_owned(),
         n => format!("repairs are disabled; {n} would have been made"),
     };
-    section.note("observe", "observe", summary, Some(switch));
+    section.note("observe", "observe", summary, Some(enable_advice));
 
-    for ((subject, class, action), entries) in would {
+    for ((subject, class, action), entries) in would_act_entries {
         let times = match entries.len() {
             1 => "once".to_owned(),
             n => format!("{n} times"),

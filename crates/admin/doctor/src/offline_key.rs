@@ -3,15 +3,23 @@
 use super::finding::ReportSection;
 use std::path::Path;
 
-/// Warns if a key that belongs in offline storage is on this node. `power` describes what the key allows.
-pub(super) fn check(id: &'static str, holder: &str, key: &Path, power: &str, section: &mut ReportSection) {
-    let name = key.file_name().unwrap_or_default().to_string_lossy();
-    match key.try_exists() {
+/// Warns if a key that belongs in offline storage is on this node. `key_capability` describes what the key allows.
+pub(super) fn warn_if_on_node(
+    id: &'static str,
+    key_owner: &str,
+    key_path: &Path,
+    key_capability: &str,
+    section: &mut ReportSection,
+) {
+    let name = key_path.file_name().unwrap_or_default().to_string_lossy();
+    match key_path.try_exists() {
         Ok(false) => {}
         Ok(true) => {
-            let text = format!("the {holder} key {} is still on this node", key.display());
-            section.warning(id, &name, text, format!("move it to offline storage: {power}"));
+            let text = format!("the {key_owner} key {} is still on this node", key_path.display());
+            section.warning(id, &name, text, format!("move it to offline storage: {key_capability}"));
         }
-        Err(error) => section.skipped(id, &name, format!("cannot check whether {} exists: {error}", key.display())),
+        Err(error) => {
+            section.skipped(id, &name, format!("cannot check whether {} exists: {error}", key_path.display()))
+        }
     }
 }

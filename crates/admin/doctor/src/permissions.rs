@@ -10,7 +10,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, PresetOptions, preset};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
 /// personas share a model family. The `stopped` personas get no note. `None` if there is nothing to report.
@@ -26,7 +26,7 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
         }
 
         let cli = harness.name();
-        if has_own_job(persona, harness) && !persona.work.has_written_permissions {
+        if has_custom_prompt(persona, harness) && !persona.work.has_written_permissions {
             let text = format!(
                 "it has a job of its own, but with the default `permissions` {cli} can change nothing \
                  unless its own settings allow that"
@@ -34,8 +34,8 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
             let fix = format!(
                 "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, or \"default\" if it \
                  only reads, then {}",
-                platform().persona_table_name(name),
-                platform().apply_advice()
+                current_platform().persona_table_name(name),
+                current_platform().apply_config_advice()
             );
             section.warning("persona-read-only", name.as_str(), text, fix);
             continue;
@@ -55,12 +55,12 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
         let fix = format!(
             "to let it run any command as its user, {change} permissions = \"full\" in {}, \
              then restart the persona",
-            platform().persona_table_name(name)
+            current_platform().persona_table_name(name)
         );
         section.note("persona-read-only", name.as_str(), text, Some(fix));
     }
 
-    for (family, text) in clis::shared_families(settings) {
+    for (family, text) in clis::shared_model_family_warnings(settings) {
         section.warning("model-family-shared", &family, text, clis::SHARED_FAMILY_FIX);
     }
     if section.findings.is_empty() { None } else { Some(section) }
@@ -89,8 +89,9 @@ fn check_writing_persona(
     }
 }
 
+/// Advises how to set a persona's `progress` command. For a persona in a git checkout, gives the line to add.
 fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
-    let table = platform().persona_table_name(name);
+    let table = current_platform().persona_table_name(name);
     if persona.working_dir.as_deref().and_then(enclosing_checkout).is_none() {
         return format!(
             "to be warned of a stall, set `progress` in {table} to a command whose output changes with the work, \
@@ -98,20 +99,20 @@ fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
         );
     }
 
-    let line = if platform().is_nixos() {
+    let line = if current_platform().is_nixos() {
         r#"progress = { command = [ "git" "for-each-ref" "refs/heads" ]; stalled_after = 6; };"#
     } else {
         r#"progress = { command = ["git", "for-each-ref", "refs/heads"], stalled_after = 6 }"#
     };
     format!(
         "to be paged after 6 ticks without a commit, add this to {table}, then {}: {line}",
-        platform().apply_advice()
+        current_platform().apply_config_advice()
     )
 }
 
 /// Whether the persona runs a CLI preset with a prompt that the operator wrote. False for a persona with its own
 /// `command`, because `permissions` does not apply to that.
-fn has_own_job(persona: &PersonaSettings, cli: Harness) -> bool {
+fn has_custom_prompt(persona: &PersonaSettings, cli: Harness) -> bool {
     let built_in = [REPORT_PROMPT, preset::default_prompt_for(cli, &PresetOptions::default())];
     let is_built_in = |last: &String| built_in.iter().any(|prompt| last.ends_with(prompt));
     persona.work.ends_with_prompt && !persona.command.last().is_some_and(is_built_in)

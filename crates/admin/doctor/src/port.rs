@@ -39,11 +39,16 @@ impl AgentPort {
     }
 
     /// Checks that the agent, and no other user, listens on the port.
-    pub fn check(&self, agent: &DaemonRole, (cast, accounts): (&DaemonUsers, &Accounts), section: &mut ReportSection) {
+    pub fn check(
+        &self,
+        agent: &DaemonRole,
+        (daemon_users, accounts): (&DaemonUsers, &Accounts),
+        section: &mut ReportSection,
+    ) {
         let address = self.address;
         let who = agent.to_string();
-        let without = "other agents cannot reach this agent over TCP";
-        let agent_uid = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
+        let consequence = "other agents cannot reach this agent over TCP";
+        let agent_uid = daemon_users.account(agent, accounts).map(|account| account.uid).or(self.served_by);
 
         match (&self.holders, agent_uid) {
             (Err(why), _) => {
@@ -52,7 +57,7 @@ impl AgentPort {
             // Add no finding if the agent is stopped, because the socket check already reports that.
             (Ok(holders), _) if holders.is_empty() && self.served_by.is_none() => {}
             (Ok(holders), _) if holders.is_empty() => {
-                let text = format!("not listening on {address}: {without}");
+                let text = format!("not listening on {address}: {consequence}");
                 let fix = format!("check the log of {who} for the cause; it retries automatically");
                 section.error("tcp-not-listening", &who, text, fix);
             }
@@ -65,7 +70,7 @@ impl AgentPort {
             }
             (Ok(holders), Some(agent_uid)) => {
                 if let Some(other) = holders.iter().find(|uid| **uid != agent_uid) {
-                    let text = format!("a process of {} is using {address}: {without}", accounts.name_of(*other));
+                    let text = format!("a process of {} is using {address}: {consequence}", accounts.name_of(*other));
                     let fix = format!(
                         "find the process with `ss -ltnp 'sport = :{}'` and stop it; the agent retries automatically",
                         address.port()

@@ -5,8 +5,8 @@ use super::tools;
 use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_config::probe::target_address;
-use zeta_bft_report::listeners::{self, other_holder};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_report::listeners::{self, other_unit_listening_on};
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_untrusted as untrusted;
 
 /// Warns of each `http` or `tcp` probe that another unit answers. The holder of a port is visible only to root.
@@ -26,12 +26,14 @@ pub(super) async fn check(settings: &Settings, section: &mut ReportSection) {
         let Ok(shown) = tools::systemctl_show(&[unit], "Id,ConsistsOf").await else { continue };
         let own_units: Vec<_> =
             ["Id", "ConsistsOf"].iter().filter_map(|name| shown.get(name)).flat_map(str::split_whitespace).collect();
-        let Some(other) = other_holder(&listeners, address, &own_units).map(untrusted::safe_line) else { continue };
+        let Some(other) = other_unit_listening_on(&listeners, address, &own_units).map(untrusted::safe_line) else {
+            continue;
+        };
 
         let text = format!(
             "the probe's address {address} belongs to {other}, so {unit} is restarted whenever {other} is down"
         );
-        let table = platform().table_name(&format!("subjects.{subject}.probe"));
+        let table = current_platform().table_name(&format!("subjects.{subject}.probe"));
         section.warning("probe-port", subject.as_str(), text, format!("in {table}, probe {unit} directly"));
     }
 }

@@ -5,7 +5,7 @@
 
 pub(crate) mod checkout;
 
-use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers};
+use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers, EXECUTE};
 use super::finding::{Finding, FindingLevel, ReportSection};
 use super::runtime;
 use super::units::{UnitPropertyMap, property};
@@ -18,7 +18,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView};
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::activation::stop_personas_instruction;
 use zeta_bft_untrusted as untrusted;
 
@@ -27,9 +27,9 @@ const SYSTEMD_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 
 /// The environment in which a persona's ticks run.
 struct TickEnvironment<'a> {
-    node: &'a FileSystemView,
+    file_system: &'a FileSystemView,
     search_path: String,
-    dir: PathBuf,
+    working_dir: PathBuf,
     /// The persona's user; `None` under `up`, where ticks run as the caller.
     user: Option<(&'a Account, Accounts)>,
 }
@@ -47,17 +47,18 @@ enum ExecProblem {
 /// Checks that each persona's program, script interpreter and working directory exist. `units` has each unit's
 /// properties from systemd, and is empty under `zeta-bft up`. Returns the personas whose CLI is missing.
 pub(super) async fn check(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     settings: &Settings,
     units: &BTreeMap<String, UnitPropertyMap>,
-    (cast, accounts): (&DaemonUsers, &Accounts),
+    (daemon_users, accounts): (&DaemonUsers, &Accounts),
     section: &mut ReportSection,
 ) -> Vec<PersonaId> {
-    checkout::check(node, settings, section).await;
+    checkout::check(file_system, settings, section).await;
     for (id, persona) in &settings.personas {
         let subject = settings.policy.subject(&SubjectName::wrapper(id));
         let unit = subject.and_then(|subject| units.get(&subject.unit));
-        let environment = match (read_process_environment(node, &settings.paths.wrapper_socket(id)).await, unit) {
+        let environment = match (read_process_environment(file_system, &settings.paths.wrapper_socket(id)).await, unit)
+        {
             (Some(running), _) => Ok(running),
             // Skip a persona whose unit is disabled or not loaded. It needs no CLI, and the `units` check already
             // reports it.
@@ -66,7 +67,7 @@ pub(super) async fn check(
             {
                 continue;
             }
-            (None, Some(unit)) => read_unit_environment(node, unit),
+            (None, Some(unit)) => read_unit_environment(file_system, unit),
             (None, None) if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up => {
                 Ok((std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default()))
             }
@@ -76,11 +77,11 @@ pub(super) async fn check(
         match environment {
             Ok((search_path, dir)) => {
                 let groups = unit.map_or("", |unit| property(unit, "SupplementaryGroups"));
-                let account = cast.account(&DaemonRole::Wrapper(id.clone()), accounts);
+                let account = daemon_users.account(&DaemonRole::Wrapper(id.clone()), accounts);
                 let user = account.map(|user| (user, accounts.joined(&user.name, groups.split_whitespace())));
                 let dir = persona.working_dir.clone().unwrap_or(dir);
 
-                let context = TickEnvironment { node, search_path, dir, user };
+                let context = TickEnvironment { file_system, search_path, working_dir: dir, user };
                 context.check_startable(id, persona, section);
                 if subject.is_some_and(|subject| subject.ladder.iter().any(|step| step.action.is_rollback())) {
                     context.check_rollback(id, persona, section);
@@ -95,7 +96,7 @@ pub(super) async fn check(
     };
     let without_cli: Vec<_> = settings.personas.keys().filter(lacks_cli).cloned().collect();
     if ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
-        offer_to_stop(settings, &without_cli, section);
+        append_stop_advice(settings, &without_cli, section);
     }
     without_cli
 }
@@ -105,7 +106,7 @@ fn is_missing_cli(finding: &Finding) -> bool {
 }
 
 /// Extends the fix of the last `cli-missing` finding with the step that stops all `personas` that lack a CLI.
-fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut ReportSection) {
+fn append_stop_advice(settings: &Settings, personas: &[PersonaId], section: &mut ReportSection) {
     let last = section.findings.iter_mut().rfind(|finding| is_missing_cli(finding));
     let Some(fix) = last.and_then(|finding| finding.fix.as_mut()) else { return };
 
@@ -118,21 +119,24 @@ fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Repo
 }
 
 /// `PATH` and working directory of the wrapper that listens on `socket`.
-async fn read_process_environment(node: &FileSystemView, socket: &Path) -> Option<(String, PathBuf)> {
+async fn read_process_environment(file_system: &FileSystemView, socket: &Path) -> Option<(String, PathBuf)> {
     let process = Path::new("/proc").join(runtime::peer_credentials(socket).await.ok()?.pid()?.to_string());
-    let environment = node.read(process.join("environ")).ok()?;
+    let environment = file_system.read(process.join("environ")).ok()?;
     let search_path = environment.split('\0').find_map(|entry| entry.strip_prefix("PATH="))?;
     Some((search_path.to_owned(), std::fs::read_link(process.join("cwd")).ok()?))
 }
 
 /// `PATH` and working directory that a unit would start with. `EnvironmentFile=` overrides `Environment=`.
-fn read_unit_environment(node: &FileSystemView, unit: &UnitPropertyMap) -> Result<(String, PathBuf), FileReadError> {
+fn read_unit_environment(
+    file_system: &FileSystemView,
+    unit: &UnitPropertyMap,
+) -> Result<(String, PathBuf), FileReadError> {
     // Look for `PATH=` both unquoted and quoted, because systemctl quotes an assignment that contains a space.
     let variables = format!(" {}", property(unit, "Environment"));
     let value = |start: &str, end: char| variables.split_once(start)?.1.split(end).next();
     let mut search_path = value(" PATH=", ' ').or_else(|| value(" \"PATH=", '"')).unwrap_or(SYSTEMD_PATH).to_owned();
     for file in property(unit, "EnvironmentFiles").lines().filter_map(|line| line.split(" (ignore_errors=").next()) {
-        let text = match node.read(file) {
+        let text = match file_system.read(file) {
             Err(FileReadError::Absent) => continue,
             text => text?,
         };
@@ -154,7 +158,7 @@ impl TickEnvironment<'_> {
                 "working-dir-missing",
                 id.as_str(),
                 text,
-                format!("create it, or correct {}", platform().persona_table_name(id)),
+                format!("create it, or correct {}", current_platform().persona_table_name(id)),
             );
         }
 
@@ -164,7 +168,7 @@ impl TickEnvironment<'_> {
             Err(problem) => return self.report_exec_problem(id, &format!("`{program}`"), program, problem, section),
         };
 
-        if let Ok(text) = self.node.read(&file)
+        if let Ok(text) = self.file_system.read(&file)
             && let Some(interpreter) = script_interpreter(&text)
             && let Err(problem) = self.find_executable(interpreter)
         {
@@ -175,7 +179,7 @@ impl TickEnvironment<'_> {
 
     /// Whether `path` is absent or is not a directory. False if it cannot be inspected.
     fn is_missing_directory(&self, path: &Path) -> bool {
-        match self.node.look(path) {
+        match self.file_system.look(path) {
             Ok(info) => info.kind != FileKind::Folder,
             Err(error) => error == FileReadError::Absent,
         }
@@ -189,15 +193,18 @@ impl TickEnvironment<'_> {
             installed.extend(persona.command.first().and_then(|program| self.find_executable(program).ok()));
         }
 
-        let files = installed.iter().filter_map(|path| self.node.look(path).ok());
+        let files = installed.iter().filter_map(|path| self.file_system.look(path).ok());
         let foreign = files.filter_map(|file| {
-            let directory = self.node.look(file.path.parent()?).ok()?;
-            [file, directory].into_iter().find(|part| part.uid != user.uid)
+            let directory = self.file_system.look(file.path.parent()?).ok()?;
+            [file, directory].into_iter().find(|file_or_directory| file_or_directory.uid != user.uid)
         });
-        for part in foreign {
-            let owner = accounts.name_of(part.uid);
-            let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
-            let table = platform().persona_table_name(id);
+        for file_or_directory in foreign {
+            let owner = accounts.name_of(file_or_directory.uid);
+            let text = format!(
+                "{} belongs to {owner}, so a bad update cannot be rolled back",
+                file_or_directory.path.display()
+            );
+            let table = current_platform().persona_table_name(id);
             let fix = format!(
                 "install the CLI as user {} and set `program` in {table} (see {}). Until then, \
                  `rollback` restores only its settings",
@@ -210,11 +217,12 @@ impl TickEnvironment<'_> {
 
     /// Looks `program` up as execvp(3) does: the first candidate that can be executed wins.
     fn find_executable(&self, program: &str) -> Result<PathBuf, ExecProblem> {
+        // A name with a slash is not searched for. The empty entry stands for the working directory.
         let dirs = if program.contains('/') { "" } else { &self.search_path };
         let mut problem = ExecProblem::Missing;
-        for file in dirs.split(':').map(|dir| self.dir.join(dir).join(program)) {
-            let steps = match self.node.steps(&file) {
-                Ok(steps) => steps,
+        for file in dirs.split(':').map(|dir| self.working_dir.join(dir).join(program)) {
+            let path_components = match self.file_system.steps(&file) {
+                Ok(path_components) => path_components,
                 Err(FileReadError::Absent) => continue,
                 Err(error) => {
                     problem = ExecProblem::Unknown(error);
@@ -222,10 +230,15 @@ impl TickEnvironment<'_> {
                 }
             };
 
-            let is_executable = steps.last().is_some_and(|end| end.kind == FileKind::File && end.mode & 0o111 != 0);
+            let is_executable =
+                path_components.last().is_some_and(|last| last.kind == FileKind::File && last.mode & 0o111 != 0);
             if !is_executable {
                 problem = ExecProblem::NotExecutable(file);
-            } else if self.user.as_ref().is_some_and(|(user, accounts)| !accounts.reaches(user, &steps, 1)) {
+            } else if self
+                .user
+                .as_ref()
+                .is_some_and(|(user, accounts)| !accounts.reaches(user, &path_components, EXECUTE))
+            {
                 problem = ExecProblem::Forbidden(file);
             } else {
                 return Ok(file);
@@ -234,21 +247,21 @@ impl TickEnvironment<'_> {
         Err(problem)
     }
 
-    /// Adds the finding for a `program` that cannot be started. `what` names the program in the message.
+    /// Adds the finding for a `program` that cannot be started. `program_description` names the program in the message.
     fn report_exec_problem(
         &self,
         id: &PersonaId,
-        what: &str,
+        program_description: &str,
         program: &str,
         problem: ExecProblem,
         section: &mut ReportSection,
     ) {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
-        let install = platform().install_cli_advice(id.as_str(), &user);
+        let install = current_platform().install_cli_advice(id.as_str(), &user);
         let guide = manual::page_path("personas.md");
         let fix = format!(
             "{install} (see {guide}), or correct `program` or `command` in {}",
-            platform().persona_table_name(id)
+            current_platform().persona_table_name(id)
         );
 
         match problem {
@@ -258,19 +271,19 @@ impl TickEnvironment<'_> {
                 } else {
                     format!(" in the persona's PATH ({})", untrusted::safe_line(&self.search_path))
                 };
-                section.error("cli-missing", id.as_str(), format!("{what} was not found{place}"), fix);
+                section.error("cli-missing", id.as_str(), format!("{program_description} was not found{place}"), fix);
             }
             ExecProblem::NotExecutable(file) => {
-                let text = format!("{what} cannot be run: {} is not an executable file", file.display());
+                let text = format!("{program_description} cannot be run: {} is not an executable file", file.display());
                 section.error("cli-not-executable", id.as_str(), text, fix);
             }
             ExecProblem::Forbidden(file) => {
-                let text = format!("{what} is not executable{user}, unless an ACL allows it");
+                let text = format!("{program_description} is not executable{user}, unless an ACL allows it");
                 let fix = format!("check the permissions with `namei -l {}`", file.display());
                 section.warning("cli-forbidden", id.as_str(), text, fix);
             }
             ExecProblem::Unknown(error) => {
-                section.skipped("cli-missing", id.as_str(), format!("{what} not checked: {error}"))
+                section.skipped("cli-missing", id.as_str(), format!("{program_description} not checked: {error}"))
             }
         }
     }

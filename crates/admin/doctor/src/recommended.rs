@@ -11,58 +11,63 @@ use zeta_bft_settings::platform::Platform;
 
 /// One note for each recommended setting that is off, or `None` if all are on. The `stopped` personas get no note.
 pub(super) fn check(settings: &Settings, stopped: &[PersonaId], platform: Platform) -> Option<ReportSection> {
-    let mut notes = Recommendations { settings, platform, section: ReportSection::new(CheckGroup::Configuration) };
+    let mut checker =
+        RecommendationChecker { settings, platform, section: ReportSection::new(CheckGroup::Configuration) };
 
-    notes.check_severities();
-    notes.check_digest();
+    checker.check_severities();
+    checker.check_digest();
     for name in settings.personas.keys().filter(|name| !stopped.contains(name)) {
-        notes.check_rollback(name);
+        checker.check_rollback(name);
     }
-    notes.check_safe_runbooks();
-    notes.check_pod_logs();
+    checker.check_safe_runbooks();
+    checker.check_pod_logs();
 
-    if notes.section.findings.is_empty() { None } else { Some(notes.section) }
+    if checker.section.findings.is_empty() { None } else { Some(checker.section) }
 }
 
-struct Recommendations<'a> {
+struct RecommendationChecker<'a> {
     settings: &'a Settings,
     platform: Platform,
     section: ReportSection,
 }
 
-impl Recommendations<'_> {
+impl RecommendationChecker<'_> {
+    /// Adds a note if `page_severities` is off.
     fn check_severities(&mut self) {
-        if self.settings.page.severities {
+        if self.settings.page.has_severities {
             return;
         }
 
-        let loss = "you get no page about a failed unit, a filling or read-only disk, an unclean boot, or k3s's DNS, \
+        let consequence = "you get no page about a failed unit, a filling or read-only disk, an unclean boot, or k3s's DNS, \
                     tunnels, servers and rollbacks";
         let change = self.node_setting_advice("page_severities = true", "page.severities = true");
-        let next = format!(
+        let next_step = format!(
             "{change}. Pages that can wait then have the severity `warning`, so your routes must match that too"
         );
-        self.note_setting_off("severities-off", "page_severities", loss, next);
+        self.note_setting_off("severities-off", "page_severities", consequence, next_step);
     }
 
+    /// Adds a note if no daily digest is configured.
     fn check_digest(&mut self) {
         let page = &self.settings.page;
         if page.digest_time.is_some() {
             return;
         }
 
-        let mut next = self.node_setting_advice(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
+        let mut next_step = self.node_setting_advice(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
         if page.digest_destinations().is_empty() {
-            next += &format!(". It also needs a destination that takes it; see {}", manual::page_path("paging.md"));
+            next_step +=
+                &format!(". It also needs a destination that takes it; see {}", manual::page_path("paging.md"));
         }
         self.note_setting_off(
             "digest-off",
             "page_digest",
             "you get no daily digest of outages, repairs and cost",
-            next,
+            next_step,
         );
     }
 
+    /// Adds a note if the persona uses a CLI preset, but has no `rollback` among its repair steps.
     fn check_rollback(&mut self, name: &PersonaId) {
         let Some(subject) = self.settings.policy.subject(&SubjectName::wrapper(name)) else { return };
         if self.settings.personas[name].harness.is_none() || has_rollback(&subject.ladder) {
@@ -73,16 +78,18 @@ impl Recommendations<'_> {
         let change = if self.platform.is_nixos() {
             format!(r#"add `{{ action = "rollback"; }}` to {table}.ladder, before any `page` step"#)
         } else if subject.ladder == Policy::persona_ladder() {
-            let steps = ["restart", "reset-failed", "rollback", "page"].map(|it| format!(r#"{{ action = "{it}" }}"#));
+            let steps =
+                ["restart", "reset-failed", "rollback", "page"].map(|action| format!(r#"{{ action = "{action}" }}"#));
             format!("set `ladder = [{}]` in {table}", steps.join(", "))
         } else {
             format!(r#"add `{{ action = "rollback" }}` to the ladder of {table}, before any `page` step"#)
         };
 
-        let loss = "no `rollback` step undoes a bad CLI update or damaged settings";
-        self.note_setting_off("rollback-off", name.as_str(), loss, self.with_apply_step(&change));
+        let consequence = "no `rollback` step undoes a bad CLI update or damaged settings";
+        self.note_setting_off("rollback-off", name.as_str(), consequence, self.with_apply_step(&change));
     }
 
+    /// Adds a note if k3s is guarded without all the safe runbooks.
     fn check_safe_runbooks(&mut self) {
         let Some(name) = self.settings.k3s.keys().next() else { return };
         let missing: Vec<_> = missing_safe_entries(&self.settings.runbooks).map(|entry| entry.name).collect();
@@ -90,15 +97,16 @@ impl Recommendations<'_> {
             return;
         }
 
-        let next = if self.platform.is_nixos() {
+        let next_step = if self.platform.is_nixos() {
             self.with_apply_step("add `zeta.bft.k3s.safeRunbooks = true;`")
         } else {
             "run `zeta-bft guard k3s --safe-runbooks`, which adds their tables".to_owned()
         };
-        let loss = format!("the faults that these safe runbooks fix need a person: {}", missing.join(", "));
-        self.note_setting_off("safe-runbooks-off", name.as_str(), &loss, next);
+        let consequence = format!("the faults that these safe runbooks fix need a person: {}", missing.join(", "));
+        self.note_setting_off("safe-runbooks-off", name.as_str(), &consequence, next_step);
     }
 
+    /// Adds a note for each k3s whose pods are watched without `pod_logs`.
     fn check_pod_logs(&mut self) {
         for (name, _) in self.settings.pods.iter().filter(|(_, pods)| pods.watches_any_namespace() && !pods.quotes_logs)
         {
@@ -108,13 +116,13 @@ impl Recommendations<'_> {
                 format!("add `pod_logs = true` to [subjects.{name}]")
             };
 
-            let next =
+            let next_step =
                 format!("if all who read your pages may see a line of a pod's log, {}", self.with_apply_step(&change));
             self.note_setting_off(
                 "pod-logs-off",
                 name.as_str(),
                 "a page about a crashing pod does not quote its error",
-                next,
+                next_step,
             );
         }
     }
@@ -134,12 +142,13 @@ impl Recommendations<'_> {
     }
 
     fn with_apply_step(&self, change: &str) -> String {
-        format!("{change}, then {}", self.platform.apply_advice())
+        format!("{change}, then {}", self.platform.apply_config_advice())
     }
 
-    /// Notes that a recommended setting is off. `loss` says what the operator misses, and `next` how to turn it on.
-    fn note_setting_off(&mut self, id: &'static str, subject: &str, loss: &str, next: String) {
-        self.section.note(id, subject, format!("recommended, but off: {loss}"), Some(next));
+    /// Notes that a recommended setting is off. `consequence` says what the operator misses, and `next_step` how to
+    /// turn it on.
+    fn note_setting_off(&mut self, id: &'static str, subject: &str, consequence: &str, next_step: String) {
+        self.section.note(id, subject, format!("recommended, but off: {consequence}"), Some(next_step));
     }
 }
 

@@ -7,7 +7,7 @@
 pub mod kubeconfig;
 mod nix;
 
-use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers, may_read};
+use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers, WRITE, may_read};
 use super::finding::{Finding, FindingLevel, ReportSection};
 use super::sudoers::SudoRights;
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView, NonRootWriter, weaknesses_to_report};
 use zeta_bft_host::permissions;
-use zeta_bft_host::trusted_command::trusted_part;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_host::trusted_command::arguments_to_check;
+use zeta_bft_settings::platform::current_platform;
 
 /// The consequence that is appended to each finding of root access.
 const GIVES_ROOT: &str = "this gives it root access and defeats the committee's isolation";
@@ -79,15 +79,15 @@ const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system"
 
 /// Checks the privileges of each daemon's user. `sudo_rights` has the rights that `sudo -l` listed, by user name.
 pub fn check_users(
-    node: &FileSystemView,
-    cast: &DaemonUsers,
+    file_system: &FileSystemView,
+    daemon_users: &DaemonUsers,
     accounts: &Accounts,
     sudo_rights: &BTreeMap<String, SudoRights>,
     section: &mut ReportSection,
 ) {
     let mut checked_uids = Vec::new();
     let mut kubeconfig_readers = Vec::new();
-    for (role, account) in cast.accounts(accounts) {
+    for (role, account) in daemon_users.accounts(accounts) {
         // Skip the user that sends pages, and users that were already checked. Skip root too, because the `users` check
         // reports it.
         if *role == DaemonRole::Page || account.uid == 0 || checked_uids.contains(&account.uid) {
@@ -96,15 +96,15 @@ pub fn check_users(
         checked_uids.push(account.uid);
 
         check_groups(account, role, accounts, section);
-        check_sudo(node, account, role, sudo_rights.get(&account.name), section);
-        check_root_sockets(node, account, accounts, section);
-        check_polkit_rules(node, account, accounts, section);
-        nix::check(node, account, accounts, section);
-        if let (DaemonRole::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(node, account)) {
-            kubeconfig::check(node, account, accounts, &path, section);
+        check_sudo(file_system, account, role, sudo_rights.get(&account.name), section);
+        check_root_sockets(file_system, account, accounts, section);
+        check_polkit_rules(file_system, account, accounts, section);
+        nix::check(file_system, account, accounts, section);
+        if let (DaemonRole::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(file_system, account)) {
+            kubeconfig::check(file_system, account, accounts, &path, section);
         }
 
-        let reads = may_read(node, accounts, account, Path::new(KUBECONFIG));
+        let reads = may_read(file_system, accounts, account, Path::new(KUBECONFIG));
         if section.ok_or_record_skip("kubeconfig-readable", KUBECONFIG, reads) == Some(true) {
             kubeconfig_readers.push(account.name.as_str());
         }
@@ -112,15 +112,15 @@ pub fn check_users(
 
     if !kubeconfig_readers.is_empty() {
         let text = format!("{} {READS_KUBECONFIG}", kubeconfig_readers.join(", "));
-        let close = permissions::change_advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
+        let restrict = permissions::change_advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
         let fix =
-            format!("{close}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
+            format!("{restrict}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
         section.warning("kubeconfig-readable", KUBECONFIG, text, fix);
     }
 }
 
 /// Whether a finding of [`check_users`] shows that the user can become root, rather than only that it might.
-pub fn gives_root(finding: &Finding) -> bool {
+pub fn shows_root_access(finding: &Finding) -> bool {
     finding.level == FindingLevel::Error
         || (finding.id, finding.level) == ("kubeconfig-readable", FindingLevel::Warning)
 }
@@ -138,7 +138,7 @@ fn check_groups(account: &Account, role: &DaemonRole, accounts: &Accounts, secti
             format!(
                 "if you do not administer this node as {user}, {}, \
                  then restart its units",
-                platform().leave_group_advice(user, name)
+                current_platform().leave_group_advice(user, name)
             )
         };
         if let Some(why) = find(ROOT_GROUPS, name) {
@@ -151,17 +151,17 @@ fn check_groups(account: &Account, role: &DaemonRole, accounts: &Accounts, secti
     }
 }
 
-/// Reports each command that `account` may run through sudo. `listed` is `None` if `sudo -l` gave no answer.
+/// Reports each command that `account` may run through sudo. `sudo_rights` is `None` if `sudo -l` gave no answer.
 fn check_sudo(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     account: &Account,
     role: &DaemonRole,
-    listed: Option<&SudoRights>,
+    sudo_rights: Option<&SudoRights>,
     section: &mut ReportSection,
 ) {
     let user = &account.name;
-    let Some(found) = listed else {
-        let why = match node.look(Path::new("/etc/sudoers")) {
+    let Some(rights) = sudo_rights else {
+        let why = match file_system.look(Path::new("/etc/sudoers")) {
             Ok(_) => format!("sudo rights not checked: run `sudo -l -U {user}` as root"),
             Err(FileReadError::Absent) => return,
             Err(error) => format!("/etc/sudoers: {error}"),
@@ -169,11 +169,11 @@ fn check_sudo(
         return section.skipped("sudo", user, why);
     };
 
-    for why in &found.unread {
+    for why in &rights.unread {
         section.skipped("sudo", user, why.clone());
     }
 
-    for right in &found.rights {
+    for right in &rights.rights {
         let password = if right.nopasswd { "without a password" } else { "with its password" };
         let place = &right.place;
         let command = &right.command;
@@ -198,10 +198,15 @@ fn check_sudo(
 }
 
 /// Reports each container or virtual machine manager whose socket `account` can connect to.
-fn check_root_sockets(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+fn check_root_sockets(
+    file_system: &FileSystemView,
+    account: &Account,
+    accounts: &Accounts,
+    section: &mut ReportSection,
+) {
     for socket in ROOT_SOCKETS {
-        match node.steps(Path::new(socket)) {
-            Ok(steps) if accounts.reaches(account, &steps, 2) => section.error(
+        match file_system.steps(Path::new(socket)) {
+            Ok(path_components) if accounts.reaches(account, &path_components, WRITE) => section.error(
                 "root-socket",
                 &account.name,
                 format!("can connect to {socket} and start privileged containers: {GIVES_ROOT}"),
@@ -220,15 +225,22 @@ fn check_root_sockets(node: &FileSystemView, account: &Account, accounts: &Accou
 }
 
 /// Warns of each polkit rule, other than zeta-bft's own, that names `account` or one of its supplementary groups.
-fn check_polkit_rules(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+fn check_polkit_rules(
+    file_system: &FileSystemView,
+    account: &Account,
+    accounts: &Accounts,
+    section: &mut ReportSection,
+) {
     let groups = accounts.groups_of(account).filter(|group| group.gid != account.gid).map(|group| group.name.as_str());
     let names: Vec<_> = std::iter::once(account.name.as_str()).chain(groups).collect();
     for directory in POLKIT_RULE_DIRECTORIES {
         let files =
-            section.present_or_record_skip("polkit-rules", directory, node.names(directory)).unwrap_or_default();
+            section.present_or_record_skip("polkit-rules", directory, file_system.names(directory)).unwrap_or_default();
         for file in files.iter().filter(|file| file.ends_with(".rules") && *file != OUR_RULE) {
             let path = format!("{directory}/{file}");
-            let Some(rule) = section.present_or_record_skip("polkit-rules", &path, node.read(&path)) else { continue };
+            let Some(rule) = section.present_or_record_skip("polkit-rules", &path, file_system.read(&path)) else {
+                continue;
+            };
             let is_quoted =
                 |name: &&&str| ['"', '\''].iter().any(|quote| rule.contains(&format!("{quote}{name}{quote}")));
             let Some(name) = names.iter().find(is_quoted) else { continue };
@@ -240,65 +252,78 @@ fn check_polkit_rules(node: &FileSystemView, account: &Account, accounts: &Accou
     }
 }
 
+/// Whether a missing file is an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Required,
+    Optional,
+}
+
 /// Checks that only root can change the zeta-bft binaries (`program` and `zeta-bft-root`), the unit files, and the
 /// commands of repair steps, runbooks and pages.
 pub fn check_files(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     settings: Option<&Settings>,
     program: &Path,
     unit_files: &[String],
     accounts: &Accounts,
     section: &mut ReportSection,
 ) {
-    let mut check_path = |what: &str, path: &str, id: &'static str, must_exist: bool| {
-        let steps = node.steps(Path::new(path));
-        if must_exist && matches!(steps, Err(FileReadError::Absent)) {
-            let fix = format!("install it, or correct the path in {}", platform().configuration_name());
+    // Reports each user other than root who can replace `path`. `what` names the file in the message.
+    let mut check_path = |what: &str, path: &str, id: &'static str, presence: Presence| {
+        let path_components = file_system.steps(Path::new(path));
+        if presence == Presence::Required && matches!(path_components, Err(FileReadError::Absent)) {
+            let fix = format!("install it, or correct the path in {}", current_platform().configuration_name());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
 
-        let Some(mut steps) = section.present_or_record_skip(id, path, steps) else { return };
+        let Some(mut path_components) = section.present_or_record_skip(id, path, path_components) else { return };
         // A masked unit or drop-in is a link to /dev/null, where writing changes nothing.
-        steps.retain(|step| step.path != Path::new("/dev/null"));
-        for weak in weaknesses_to_report(&steps) {
-            let who = match weak.writer {
+        path_components.retain(|step| step.path != Path::new("/dev/null"));
+        for weakness in weaknesses_to_report(&path_components) {
+            let writer = match weakness.writer {
                 NonRootWriter::User(uid) => accounts.name_of(uid),
                 NonRootWriter::Group(gid) => {
                     let members: Vec<_> = accounts.members_of(gid).map(|user| user.name.as_str()).collect();
-                    let of = if members.is_empty() { "no members".to_owned() } else { members.join(", ") };
-                    format!("group {} ({of})", accounts.group_name(gid))
+                    let member_names = if members.is_empty() { "no members".to_owned() } else { members.join(", ") };
+                    format!("group {} ({member_names})", accounts.group_name(gid))
                 }
                 NonRootWriter::Everybody => "every user".to_owned(),
             };
 
-            let place = weak.path.display();
-            let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
-            let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_legitimately_owned(&weak) {
+            let place = weakness.path.display();
+            let text = format!("{writer} can replace {what} through {place}, and so run code with its privileges");
+            let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_legitimately_owned(&weakness) {
                 "; or, in a persona's ladder, add user = \"persona\" to the step"
             } else {
                 ""
             };
-            section.error(id, path, text, weak.fix() + as_persona);
+            section.error(id, path, text, weakness.fix() + as_persona);
         }
     };
 
-    check_path("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
+    check_path("the zeta-bft binary", &program.display().to_string(), "program-writable", Presence::Optional);
     // Report `zeta-bft-root` only if its own owner or mode is unsafe, to avoid duplicate findings. The check of
     // `program` above already covers their shared parent directories, and the case where `zeta-bft-root` is a link to
     // `program`.
     let root_program = program.with_file_name("zeta-bft-root");
-    if let Ok(file) = node.look(&root_program)
+    if let Ok(file) = file_system.look(&root_program)
         && file.path != program
         && (file.uid != 0 || file.mode & 0o022 != 0)
     {
-        check_path("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
+        check_path(
+            "the zeta-bft-root binary",
+            &root_program.display().to_string(),
+            "program-writable",
+            Presence::Optional,
+        );
     }
 
     for directory in UNIT_DIRECTORIES {
-        check_path("the unit directory", directory, "unit-writable", false);
+        check_path("the unit directory", directory, "unit-writable", Presence::Optional);
     }
     for file in unit_files {
-        check_path("this unit file", file, "unit-writable", false);
+        check_path("this unit file", file, "unit-writable", Presence::Optional);
     }
 
     let Some(settings) = settings else { return };
@@ -317,25 +342,26 @@ pub fn check_files(
             // exempt, since replacing it gains nothing. `check` is never exempt, because agents run it and a
             // replacement could read their keys.
             if !entry.as_persona || key == "check" {
-                commands.push((format!("runbook {name} (`{key}`)"), trusted_part(argv)));
+                commands.push((format!("runbook {name} (`{key}`)"), arguments_to_check(argv)));
             }
         }
     }
 
     for (step, argv) in commands {
-        for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
+        for (index, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
             // Besides the program, check each argument that names an existing file, such as a script or a package to
             // install.
-            let is_file = || node.look(Path::new(word)).is_ok_and(|info| info.kind == FileKind::File);
-            if at == 0 || is_file() {
-                let what = if at == 0 { "the command" } else { "a file" };
-                check_path(&format!("{what} of {step}"), word, "rung-writable", at == 0);
+            let is_file = || file_system.look(Path::new(word)).is_ok_and(|info| info.kind == FileKind::File);
+            if index == 0 || is_file() {
+                let what = if index == 0 { "the command" } else { "a file" };
+                let presence = if index == 0 { Presence::Required } else { Presence::Optional };
+                check_path(&format!("{what} of {step}"), word, "rung-writable", presence);
             }
         }
     }
 
     if let Some(program) = settings.page.command.as_ref().and_then(|page| page.argv.first()) {
-        check_path("the page command", program, "page-writable", true);
+        check_path("the page command", program, "page-writable", Presence::Required);
     }
 }
 

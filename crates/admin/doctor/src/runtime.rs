@@ -23,7 +23,7 @@ use zeta_bft_status::problems::slowness;
 use zeta_bft_status::problems::warden::WardenFault;
 
 /// How long a local daemon may take to answer.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Size limit for the file with a daemon's metrics address, in bytes.
 const MAX_ADDRESS_BYTES: u64 = 128;
 
@@ -43,18 +43,18 @@ pub struct ProbedDaemon {
     pub port: Option<AgentPort>,
 }
 
-/// Probes every configured daemon.
+/// Connects to the socket of the warden and of each agent and wrapper, and checks its metrics port and any TCP port.
 pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
     let paths = &settings.paths;
     let unit = |name| settings.policy.subject(&name).map(|subject| subject.unit.clone()).unwrap_or_default();
-    let mut wanted = vec![(DaemonRole::Warden, settings.warden_metrics)];
+    let mut metrics_addresses = vec![(DaemonRole::Warden, settings.warden_metrics)];
     for (id, persona) in &settings.personas {
-        wanted.push((DaemonRole::Agent(id.clone()), persona.agent_metrics));
-        wanted.push((DaemonRole::Wrapper(id.clone()), persona.wrapper_metrics));
+        metrics_addresses.push((DaemonRole::Agent(id.clone()), persona.agent_metrics));
+        metrics_addresses.push((DaemonRole::Wrapper(id.clone()), persona.wrapper_metrics));
     }
 
     let mut daemons = Vec::new();
-    for (role, configured) in wanted {
+    for (role, configured) in metrics_addresses {
         let (unit, directory, socket) = match &role {
             DaemonRole::Agent(id) => (unit(SubjectName::agent(id)), format!("agent-{id}"), paths.agent_socket(id)),
             DaemonRole::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
@@ -65,11 +65,11 @@ pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
         let announced = read_metrics_address(&paths.metrics_address(&directory), configured).filter(|_| peer.is_ok());
         let address = announced.unwrap_or(configured);
 
-        let listens = match &role {
+        let tcp_address = match &role {
             DaemonRole::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
             _ => None,
         };
-        let port = listens.map(|address| AgentPort::of(address, peer.as_ref().ok().copied()));
+        let port = tcp_address.map(|address| AgentPort::of(address, peer.as_ref().ok().copied()));
 
         let connected = peer.map(drop);
         let scrape = match &connected {
@@ -88,41 +88,43 @@ pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
 /// persona can write this file, and must not make root connect to another host.
 fn read_metrics_address(file: &Path, configured: SocketAddr) -> Option<SocketAddr> {
     let mut written = String::new();
-    files::open_plain(file).ok()?.take(MAX_ADDRESS_BYTES).read_to_string(&mut written).ok()?;
+    files::open_no_follow(file).ok()?.take(MAX_ADDRESS_BYTES).read_to_string(&mut written).ok()?;
 
     let address: SocketAddr = written.trim().parse().ok()?;
     let is_safe = address == configured || address.ip().is_loopback();
     is_safe.then_some(address)
 }
 
-/// Connects to a socket. Fails with [`FileReadError::Absent`] if nothing listens, and [`FileReadError::Denied`] without permission.
+/// Connects to a socket. Fails with [`FileReadError::Absent`] if nothing listens, and with [`FileReadError::Denied`]
+/// without permission.
 pub async fn connect(socket: &Path) -> Result<(), FileReadError> {
     peer_credentials(socket).await.map(drop)
 }
 
 /// The credentials of the process that listens on `socket` (`SO_PEERCRED`).
 pub(super) async fn peer_credentials(socket: &Path) -> Result<UCred, FileReadError> {
-    match tokio::time::timeout(ANSWER_LIMIT, UnixStream::connect(socket)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, UnixStream::connect(socket)).await {
         Ok(Ok(stream)) => Ok(stream.peer_cred()?),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(FileReadError::Absent),
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(FileReadError::Other(format!("connection timed out after {} s", ANSWER_LIMIT.as_secs()))),
+        Err(_) => Err(FileReadError::Other(format!("connection timed out after {} s", RESPONSE_TIMEOUT.as_secs()))),
     }
 }
 
-/// Checks the daemons. `view` is the warden's view of the committee, or why it could not be read.
+/// Reports on the probed `daemons`: their runtime directories, sockets and ports, and each agent's session with the
+/// warden. `view` is the warden's view of the committee, or why it could not be read.
 pub fn check(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     paths: &Paths,
     daemons: &[ProbedDaemon],
     view: &Result<QuorumView, String>,
-    known: (&DaemonUsers, &Accounts),
-    start: &StartAdvice,
+    (daemon_users, accounts): (&DaemonUsers, &Accounts),
+    start_advice: &StartAdvice,
 ) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Runtime);
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
-        check_directories(node, paths, daemons, known, &mut section);
-        check_separate_mounts(node, daemons, &mut section);
+        check_directories(file_system, paths, daemons, (daemon_users, accounts), &mut section);
+        check_separate_mounts(file_system, daemons, &mut section);
     }
     daemons
         .iter()
@@ -135,22 +137,22 @@ pub fn check(
                 let fix = format!("zeta-bft --dir {} up", dir.display());
                 section.warning("not-running", "committee", text, fix);
             }
-            None => section.error("not-running", "committee", text, start.for_stopped_committee()),
+            None => section.error("not-running", "committee", text, start_advice.for_stopped_committee()),
         }
         return section;
     }
 
     for daemon in daemons {
-        report_silent_socket(daemon, paths, start, &mut section);
+        report_silent_socket(daemon, paths, start_advice, &mut section);
         if let Some(port) = &daemon.port {
-            port.check(&daemon.role, known, &mut section);
+            port.check(&daemon.role, (daemon_users, accounts), &mut section);
         }
     }
     match view {
-        Ok(view) => check_sessions(view, paths, &mut section),
+        Ok(view) => check_agent_sessions(view, paths, &mut section),
         // The socket check has already reported an unreachable warden.
         Err(_) if !daemons.iter().any(|daemon| daemon.role == DaemonRole::Warden && daemon.connected.is_ok()) => {}
-        Err(why) if slowness::is_reported(paths.run()) => {
+        Err(why) if slowness::is_slow_node_reported(paths.run()) => {
             section.error("warden-silent", "warden", format!("{why}; this node is too slow"), slowness::NEXT_STEP);
         }
         Err(why) => section.error(
@@ -177,47 +179,51 @@ pub(super) fn status_page_note(settings: &Settings) -> Option<ReportSection> {
 
 /// Checks that each runtime directory has the right owner, and that no other user can write to it.
 fn check_directories(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     paths: &Paths,
     daemons: &[ProbedDaemon],
-    (cast, accounts): (&DaemonUsers, &Accounts),
+    (daemon_users, accounts): (&DaemonUsers, &Accounts),
     section: &mut ReportSection,
 ) {
     let daemon_directories = daemons.iter().map(|daemon| {
         let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
-        (daemon.directory.clone(), cast.account(&daemon.role, accounts), fix)
+        (daemon.directory.clone(), daemon_users.account(&daemon.role, accounts), fix)
     });
     let parent_fix = permissions::change_advice(paths.run(), IF_ONLY_OURS, &["chown root", "chmod go-w"]);
     let parent_directory = (paths.run().to_owned(), accounts.user_of(0), parent_fix);
 
     for (path, owner, fix) in [parent_directory].into_iter().chain(daemon_directories) {
-        let place = path.display().to_string();
+        let path_text = path.display().to_string();
         // Ignore a missing runtime directory, which is normal for a stopped daemon.
-        let Some(info) = section.present_or_record_skip("run-folder", &place, node.look(&path)) else { continue };
+        let Some(info) = section.present_or_record_skip("run-folder", &path_text, file_system.look(&path)) else {
+            continue;
+        };
 
         if let Some(owner) = owner.filter(|owner| owner.uid != info.uid) {
-            let is = accounts.name_of(info.uid);
-            let should = &owner.name;
-            let text = format!("owned by {is} instead of {should}; the owner can replace the daemon's socket");
-            section.error("run-owner", &place, text, fix.clone());
+            let actual_owner = accounts.name_of(info.uid);
+            let expected_owner = &owner.name;
+            let text = format!(
+                "owned by {actual_owner} instead of {expected_owner}; the owner can replace the daemon's socket"
+            );
+            section.error("run-owner", &path_text, text, fix.clone());
         }
 
         if info.mode & 0o022 != 0 {
             let text = format!("mode {:04o} lets other users replace the daemon's socket", info.mode);
-            section.error("run-mode", &place, text, fix);
+            section.error("run-mode", &path_text, text, fix);
         }
     }
 }
 
 /// Checks that each agent and wrapper has its own tmpfs, so that it cannot fill the node's `/run`.
-fn check_separate_mounts(node: &FileSystemView, daemons: &[ProbedDaemon], section: &mut ReportSection) {
+fn check_separate_mounts(file_system: &FileSystemView, daemons: &[ProbedDaemon], section: &mut ReportSection) {
     let place = "/proc/self/mountinfo";
-    let Some(mounts) = section.ok_or_record_skip("run-shared", place, node.read(place)) else { return };
+    let Some(mounts) = section.ok_or_record_skip("run-shared", place, file_system.read(place)) else { return };
     let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
     let is_mount_point = |daemon: &ProbedDaemon| mounts.iter().any(|mount| mount.mount_point == daemon.directory);
     for daemon in daemons.iter().filter(|daemon| daemon.role != DaemonRole::Warden && !is_mount_point(daemon)) {
         // Skip a stopped daemon, which has no runtime directory.
-        if node.look(&daemon.directory).is_err() {
+        if file_system.look(&daemon.directory).is_err() {
             continue;
         }
         let unit = &daemon.unit;
@@ -232,7 +238,7 @@ fn check_separate_mounts(node: &FileSystemView, daemons: &[ProbedDaemon], sectio
 }
 
 /// Adds a finding if `doctor` could not connect to the daemon's socket.
-fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvice, section: &mut ReportSection) {
+fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start_advice: &StartAdvice, section: &mut ReportSection) {
     let who = daemon.role.to_string();
     let socket = daemon.socket.display();
     let why = match &daemon.connected {
@@ -249,16 +255,22 @@ fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvic
         _ => (FindingLevel::Warning, "the persona is not running (ignore this if you stopped it)"),
     };
 
-    let command = start.command_for_silent_daemon(&daemon.unit);
+    let command = start_advice.command_for_silent_daemon(&daemon.unit);
     let fix = match WardenFault::detect(paths) {
         Some(fault) if daemon.role == DaemonRole::Warden => fault.next_step(paths),
         _ => format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit),
     };
-    section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(fix_for_manager(paths, fix)));
+    section.push(
+        level,
+        "socket-silent",
+        &who,
+        format!("{socket}: {why}; {effect}"),
+        Some(fix_for_service_manager(paths, fix)),
+    );
 }
 
 /// Returns `fix` under systemd, and a generic hint under `up`, which has no units.
-fn fix_for_manager(paths: &Paths, fix: String) -> String {
+fn fix_for_service_manager(paths: &Paths, fix: String) -> String {
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         fix
     } else {
@@ -267,7 +279,7 @@ fn fix_for_manager(paths: &Paths, fix: String) -> String {
 }
 
 /// Reports each agent that cannot vote: it is disconnected, silent or quarantined, or it uses another policy.
-fn check_sessions(view: &QuorumView, paths: &Paths, section: &mut ReportSection) {
+fn check_agent_sessions(view: &QuorumView, paths: &Paths, section: &mut ReportSection) {
     for persona in &view.personas {
         let name = &persona.persona;
         let who = format!("{}'s agent", persona.persona);
@@ -278,11 +290,11 @@ fn check_sessions(view: &QuorumView, paths: &Paths, section: &mut ReportSection)
 
         if persona.session.is_none() {
             let text = "not connected to the warden, so it cannot vote";
-            let fix = fix_for_manager(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
+            let fix = fix_for_service_manager(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
             section.error("agent-no-session", &who, text, fix);
         } else if !persona.live {
             let text = "sends no heartbeats to the warden, so it cannot vote";
-            let fix = fix_for_manager(paths, format!("systemctl restart zeta-bft-agent@{name}"));
+            let fix = fix_for_service_manager(paths, format!("systemctl restart zeta-bft-agent@{name}"));
             section.error("agent-not-heard", &who, text, fix);
         }
         if persona.quarantined {
@@ -369,7 +381,7 @@ mod tests {
     fn slowness_is_blamed_for_a_silent_warden_but_not_for_a_stopped_one() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        slowness::simulate(&paths, Some(Duration::from_secs(1))).unwrap();
+        slowness::simulate_slow_node(&paths, Some(Duration::from_secs(1))).unwrap();
         let blames_slowness = |connected| {
             let mut daemons = daemons();
             daemons[0].connected = connected;

@@ -12,11 +12,11 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::ownership::{FileKind, FileSystemView};
-use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config};
+use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config_path};
 use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source;
 use zeta_bft_untrusted as untrusted;
 
@@ -52,11 +52,11 @@ pub fn report_load_error(error: &ConfigError) -> ReportSection {
 
 /// Checks the permissions of the configuration files. Also checks the roster, the keys and the journal. Both `doctor`
 /// and `check-config` report these findings.
-pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
+pub fn check(file_system: &FileSystemView, settings: &Settings) -> ReportSection {
     let paths = &settings.paths;
     let mut section = ReportSection::new(CheckGroup::Configuration);
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
-        check_readable(node, paths, &mut section);
+        check_world_readable(file_system, paths, &mut section);
         if paths.roster().exists()
             && let Err(error) = config::check_owned_by_root(&paths.roster())
         {
@@ -77,7 +77,7 @@ pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
     let roster = roster.ok();
     check_keys(settings, roster.as_deref(), &mut section);
     let power = "it can sign a roster with different voters";
-    offline_key::check("operator-key", "operator", &paths.operator_key(), power, &mut section);
+    offline_key::warn_if_on_node("operator-key", "operator", &paths.operator_key(), power, &mut section);
     tcp::check(settings, roster.as_deref(), clock::since_unix_epoch().as_secs(), &mut section);
     check_journal(&paths.journal(), &mut section);
 
@@ -89,8 +89,11 @@ pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
 /// Checks that the signed roster agrees with the configured personas, and with `f` and `q`.
 fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSection) {
     if let Err(error) = roster::check_matches_settings(roster, settings) {
-        let fix =
-            format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration_name());
+        let fix = format!(
+            "correct {}, or run `zeta-bft apply` if the personas changed",
+            current_platform().configuration_name()
+        );
+        // It is only a warning if the daemons still load this configuration, counting the persona as an absent voter.
         let is_in_force =
             roster::absent_voters(roster, settings).is_ok() && config::fallback::find_fault(&settings.paths).is_none();
         if is_in_force && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
@@ -104,8 +107,9 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSectio
     let q = settings.q as usize;
     if (roster.f(), roster.q()) != (f, q) {
         let counts = format!("the signed roster's f = {}, q = {} apply", roster.f(), roster.q());
-        let text = format!("{counts}, not f = {f}, q = {q} from {}", platform().configuration_name());
-        let fix = format!("set the roster's values in {}, or run `zeta-bft apply`", platform().configuration_name());
+        let text = format!("{counts}, not f = {f}, q = {q} from {}", current_platform().configuration_name());
+        let fix =
+            format!("set the roster's values in {}, or run `zeta-bft apply`", current_platform().configuration_name());
         section.warning("roster-counts", "roster", text, fix);
     }
 }
@@ -113,7 +117,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSectio
 /// Reports an error if the directory that holds the last valid configuration is missing. The executor saves that copy,
 /// but its sandbox does not let it create the directory.
 pub(super) fn check_fallback_directory(paths: &Paths, section: &mut ReportSection) {
-    if let Some(directory) = last_valid_config(paths).parent().filter(|directory| !directory.exists()) {
+    if let Some(directory) = last_valid_config_path(paths).parent().filter(|directory| !directory.exists()) {
         let text = "the directory is missing, so the last valid configuration is not saved and an invalid edit would stop the daemons";
         let fix = "systemd-tmpfiles --create; systemctl restart zeta-bft-hand.service";
         section.error("copy-missing", &directory.display().to_string(), text, fix);
@@ -133,24 +137,24 @@ pub(super) fn check_unfinished_change(paths: &Paths, section: &mut ReportSection
 
 /// Checks that the configuration and roster are world-readable, as the unprivileged daemons require. They may not be if
 /// root wrote them under a strict umask.
-fn check_readable(node: &FileSystemView, paths: &Paths, section: &mut ReportSection) {
+fn check_world_readable(file_system: &FileSystemView, paths: &Paths, section: &mut ReportSection) {
     let conf_d = paths.conf_d();
-    let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
-    let mut places = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
-    places.push(config::ports::offsets_file(paths));
-    places.extend(fragments.filter(|path| config::is_fragment(path)));
-    for path in places {
+    let fragments = file_system.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
+    let mut required_paths = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
+    required_paths.push(config::ports::offsets_file(paths));
+    required_paths.extend(fragments.filter(|path| config::is_fragment(path)));
+    for path in required_paths {
         // Skip a missing or inaccessible file, because other checks report it.
-        let Ok(info) = node.look(&path) else { continue };
+        let Ok(info) = file_system.look(&path) else { continue };
         let (needed_bits, grant) = if info.kind == FileKind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
         if info.mode & needed_bits != needed_bits {
-            let place = path.display().to_string();
+            let path_text = path.display().to_string();
             let text = format!(
-                "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
+                "{path_text} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
                 info.mode
             );
             let fix = permissions::change_advice(&path, "it holds no secret", &[&format!("chmod {grant}")]);
-            section.error("unreadable", &place, text, fix);
+            section.error("unreadable", &path_text, text, fix);
         }
     }
 }
@@ -160,12 +164,12 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Report
     let paths = &settings.paths;
     let warden = ("the warden".to_owned(), paths.warden_key(), roster.map(|roster| roster.statement().warden));
     let personas = settings.personas.keys().map(|persona| {
-        let listed = roster.and_then(|roster| roster.member(persona)).map(|member| member.key);
-        (persona.to_string(), paths.persona_key(persona), listed)
+        let key_in_roster = roster.and_then(|roster| roster.member(persona)).map(|member| member.key);
+        (persona.to_string(), paths.persona_key(persona), key_in_roster)
     });
 
     let mut holders: BTreeMap<PublicKey, String> = BTreeMap::new();
-    for (holder, path, listed) in [warden].into_iter().chain(personas) {
+    for (holder, path, key_in_roster) in [warden].into_iter().chain(personas) {
         let file = path.display().to_string();
         let public = match keys::load(&path) {
             Ok(key) => key.public(),
@@ -175,23 +179,21 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Report
                 continue;
             }
             Err(error) => {
-                let fix = match &error {
-                    KeyFileError::Exposed { path, .. } => {
-                        let close = permissions::change_advice(path, IF_ONLY_OURS, &["chmod 600"]);
-                        format!("{close}; if it may have been read, replace it with `zeta-bft rotate-key`")
-                    }
-                    _ if roster.is_some() && listed.is_none() => {
-                        format!("run `zeta-bft apply`, which adds {holder} to the roster with a new key")
-                    }
-                    _ => "restore it from a backup, or replace it with `zeta-bft rotate-key`".to_owned(),
+                let fix = if let KeyFileError::Exposed { path, .. } = &error {
+                    let restrict = permissions::change_advice(path, IF_ONLY_OURS, &["chmod 600"]);
+                    format!("{restrict}; if it may have been read, replace it with `zeta-bft rotate-key`")
+                } else if roster.is_some() && key_in_roster.is_none() {
+                    format!("run `zeta-bft apply`, which adds {holder} to the roster with a new key")
+                } else {
+                    "restore it from a backup, or replace it with `zeta-bft rotate-key`".to_owned()
                 };
                 section.error("key-bad", &file, error.to_string(), fix);
                 continue;
             }
         };
 
-        if let Some(listed) = listed.filter(|listed| *listed != public) {
-            let text = format!("{file} has public key {public}, but the roster lists {listed} for {holder}");
+        if let Some(key_in_roster) = key_in_roster.filter(|key_in_roster| *key_in_roster != public) {
+            let text = format!("{file} has public key {public}, but the roster lists {key_in_roster} for {holder}");
             section.error(
                 "key-misfit",
                 &file,
@@ -207,9 +209,10 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Report
     }
 }
 
+/// Reports a warden's journal that is missing, unreadable or damaged.
 fn check_journal(path: &Path, section: &mut ReportSection) {
     let file = path.display().to_string();
-    let restore = "move it aside and restore it from a backup. Without one, stop the committee, move the journal, the \
+    let restore_advice = "move it aside and restore it from a backup. Without one, stop the committee, move the journal, the \
          roster and the warden's key away, and run `zeta-bft init` (or `zeta-bft up`); that resets budgets, holds and \
          quarantines";
 
@@ -217,11 +220,11 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
     // directory.
     let mut bytes = Vec::new();
     let read_limit = journal::MAX_FILE + 1;
-    match files::open_plain(path).and_then(|file| file.take(read_limit).read_to_end(&mut bytes)) {
+    match files::open_no_follow(path).and_then(|file| file.take(read_limit).read_to_end(&mut bytes)) {
         Ok(_) => {
             if let Some(damage) = journal::scan(&bytes).damage {
                 let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
-                section.error("journal-damaged", &file, text, restore);
+                section.error("journal-damaged", &file, text, restore_advice);
             }
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -242,50 +245,53 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
 /// Checks the owners and modes of an installed node's directories and keys. This does not apply with `--dir`, where one
 /// user owns every file.
 pub fn check_owners(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     paths: &Paths,
-    cast: &DaemonUsers,
+    daemon_users: &DaemonUsers,
     accounts: &Accounts,
     section: &mut ReportSection,
 ) {
-    let warden = cast.account(&DaemonRole::Warden, accounts).map(|account| account.uid);
+    let warden = daemon_users.account(&DaemonRole::Warden, accounts).map(|account| account.uid);
     let journal = paths.journal();
     // Each entry is a path, the uid that must own it, and the mode bits that must not be set.
-    let mut places = vec![(paths.config().to_owned(), Some(0), 0o022), (paths.keys(), Some(0), 0o077)];
-    places.push((paths.state().to_owned(), Some(0), 0o022));
+    let mut requirements = vec![(paths.config().to_owned(), Some(0), 0o022), (paths.keys(), Some(0), 0o077)];
+    requirements.push((paths.state().to_owned(), Some(0), 0o022));
     // The owner of the journal and its directory is checked only if the warden's user exists.
-    places.extend(journal.parent().map(|directory| (directory.to_owned(), warden, 0o077)));
-    places.push((journal.clone(), warden, 0o077));
+    requirements.extend(journal.parent().map(|directory| (directory.to_owned(), warden, 0o077)));
+    requirements.push((journal.clone(), warden, 0o077));
 
     // `env` holds the environment files of the personas' CLIs, which are as secret as the keys.
     for directory in [paths.keys(), paths.config().join("env")] {
-        let names = section.present_or_record_skip("owners", &directory.display().to_string(), node.names(&directory));
-        places.extend(names.iter().flatten().map(|name| (directory.join(name), Some(0), 0o077)));
+        let names =
+            section.present_or_record_skip("owners", &directory.display().to_string(), file_system.names(&directory));
+        requirements.extend(names.iter().flatten().map(|name| (directory.join(name), Some(0), 0o077)));
     }
 
-    for (path, owner, forbidden_bits) in places {
-        let place = path.display().to_string();
+    for (path, owner, forbidden_bits) in requirements {
+        let path_text = path.display().to_string();
         // Other checks report missing files.
-        let Some(info) = section.present_or_record_skip("owners", &place, node.look(&path)) else { continue };
+        let Some(info) = section.present_or_record_skip("owners", &path_text, file_system.look(&path)) else {
+            continue;
+        };
 
         if let Some(owner) = owner.filter(|owner| *owner != info.uid) {
-            let is = accounts.name_of(info.uid);
-            let should = accounts.name_of(owner);
-            let text = format!("owned by {is} instead of {should}: {}", exposure_risk(&path, paths));
-            let fix = permissions::change_advice(&path, IF_UNALTERED, &[&format!("chown {should}")]);
-            section.error("owner", &place, text, fix);
+            let actual_owner = accounts.name_of(info.uid);
+            let expected_owner = accounts.name_of(owner);
+            let text = format!("owned by {actual_owner} instead of {expected_owner}: {}", exposure_risk(&path, paths));
+            let fix = permissions::change_advice(&path, IF_UNALTERED, &[&format!("chown {expected_owner}")]);
+            section.error("owner", &path_text, text, fix);
         }
 
         if info.mode & forbidden_bits != 0 {
-            let may = if info.mode & forbidden_bits & 0o022 != 0 { "write" } else { "read" };
-            let text = format!("mode {:04o} lets other users {may} it: {}", info.mode, exposure_risk(&path, paths));
+            let access = if info.mode & forbidden_bits & 0o022 != 0 { "write" } else { "read" };
+            let text = format!("mode {:04o} lets other users {access} it: {}", info.mode, exposure_risk(&path, paths));
             let mode = match (forbidden_bits, info.kind) {
                 (0o022, _) => "755",
                 (_, FileKind::Folder) => "700",
                 _ => "600",
             };
             let fix = permissions::change_advice(&path, IF_ONLY_OURS, &[&format!("chmod {mode}")]);
-            section.error("mode", &place, text, fix);
+            section.error("mode", &path_text, text, fix);
         }
     }
 }

@@ -19,6 +19,7 @@ pub struct SudoRight {
 impl SudoRight {
     /// Whether the run-as list may include root.
     pub fn as_root(&self) -> bool {
+        // The list has the form `USERS:GROUPS`. No user means root, and `!` excludes a user.
         let users = self.runas.split(':').next().unwrap_or_default();
         let mut users = users.split(',').map(str::trim).filter(|user| !user.is_empty()).peekable();
         users.peek().is_none() || users.any(|user| !user.starts_with('!') && may_be_root(user))
@@ -59,7 +60,7 @@ pub fn of_sudo(output: &str) -> Option<SudoRights> {
 }
 
 /// Parses a sudo command list such as `NOPASSWD: /bin/a, PASSWD: /bin/b`, and appends each allowed command to `rights`.
-pub fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, commands: &str) {
+pub fn push_commands(rights: &mut Vec<SudoRight>, source: &str, runas: &str, commands: &str) {
     let mut nopasswd = false;
     let mut runas = runas.trim().to_owned();
     for command in split_unescaped(commands, ',') {
@@ -77,7 +78,7 @@ pub fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, comm
             command = rest.trim();
         }
         if !command.is_empty() && !command.starts_with('!') {
-            rights.push(SudoRight { place: place.into(), runas: runas.clone(), nopasswd, command: command.into() });
+            rights.push(SudoRight { place: source.into(), runas: runas.clone(), nopasswd, command: command.into() });
         }
     }
 }

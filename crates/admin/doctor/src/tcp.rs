@@ -15,7 +15,7 @@ use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::permissions;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_net::grpc::tls::{TlsMaterial, TlsMaterialError, TlsPaths};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const RENEW_FIX: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
 const SECONDS_PER_DAY: u64 = 24 * 3600;
@@ -23,7 +23,7 @@ const SECONDS_PER_DAY: u64 = 24 * 3600;
 /// Checks the CA and certificates that `[tcp.NAME]` needs. `now` is in seconds since the Unix epoch.
 pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &mut ReportSection) {
     let paths = &settings.paths;
-    offline_key::check("ca-key", "CA", &paths.ca_key(), "it can issue certificates for TCP access", section);
+    offline_key::warn_if_on_node("ca-key", "CA", &paths.ca_key(), "it can issue certificates for TCP access", section);
     if settings.tcp.is_empty() {
         return;
     }
@@ -62,10 +62,10 @@ fn check_agent_certificate(
 ) -> Option<TlsMaterial> {
     let path = settings.paths.tls_certificate(persona.as_str());
     let subject = path.display().to_string();
-    let place = TlsPaths::of_agent(&settings.paths, persona);
-    let read = TlsMaterial::read(&place).and_then(|material| {
+    let tls_paths = TlsPaths::of_agent(&settings.paths, persona);
+    let read = TlsMaterial::read(&tls_paths).and_then(|material| {
         if let Some(member) = roster.and_then(|roster| roster.member(persona)) {
-            material.check_own(&member.key, &place)?;
+            material.check_own(&member.key, &tls_paths)?;
         }
         Ok(material)
     });
@@ -114,17 +114,18 @@ fn report_invalid_inspector(error: &TlsMaterialError, section: &mut ReportSectio
     section.warning("inspector-bad", &file, format!("{error}; this inspector file is ignored"), fix);
 }
 
-/// Reports a certificate that has expired or is due for renewal. `end` and `now` are in seconds since the Unix epoch.
-fn check_expiry(what: &str, path: &Path, end: u64, now: u64, section: &mut ReportSection) {
+/// Reports a certificate that has expired or is due for renewal. `expires_at` and `now` are in seconds since the Unix
+/// epoch.
+fn check_expiry(what: &str, path: &Path, expires_at: u64, now: u64, section: &mut ReportSection) {
     let subject = path.display().to_string();
-    if end <= now {
-        let text = format!("{what} expired {} days ago and is rejected by peers", (now - end) / SECONDS_PER_DAY);
+    if expires_at <= now {
+        let text = format!("{what} expired {} days ago and is rejected by peers", (now - expires_at) / SECONDS_PER_DAY);
         section.error("tls-ended", &subject, text, RENEW_FIX);
-    } else if end - now < RENEW_BEFORE.as_secs() {
+    } else if expires_at - now < RENEW_BEFORE.as_secs() {
         section.warning(
             "tls-ends",
             &subject,
-            format!("{what} expires in {} days", (end - now) / SECONDS_PER_DAY),
+            format!("{what} expires in {} days", (expires_at - now) / SECONDS_PER_DAY),
             RENEW_FIX,
         );
     }
@@ -132,47 +133,50 @@ fn check_expiry(what: &str, path: &Path, end: u64, now: u64, section: &mut Repor
 
 /// Checks the expiry of the CA certificate. Expiry is only a warning, because agents use just the CA's key and name
 /// (RFC 5280, 6.1.1 d). Other clients may reject an expired CA.
-fn check_ca_expiry(path: &Path, end: u64, now: u64, section: &mut ReportSection) {
+fn check_ca_expiry(path: &Path, expires_at: u64, now: u64, section: &mut ReportSection) {
     let what = "the CA's certificate";
-    if end > now {
-        return check_expiry(what, path, end, now, section);
+    if expires_at > now {
+        return check_expiry(what, path, expires_at, now, section);
     }
     let text = format!(
         "{what} expired {} days ago; agents still accept it, but other clients may not",
-        (now - end) / SECONDS_PER_DAY
+        (now - expires_at) / SECONDS_PER_DAY
     );
     section.warning("tls-ended", &path.display().to_string(), text, RENEW_FIX);
 }
 
-/// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `reported` holds the
-/// units' properties.
+/// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `properties_by_unit`
+/// holds the units' properties.
 pub fn check_ip_filters(
     settings: &Settings,
-    reported: &BTreeMap<String, UnitPropertyMap>,
+    properties_by_unit: &BTreeMap<String, UnitPropertyMap>,
     section: &mut ReportSection,
 ) {
     for policy in settings.policy.subjects.values() {
         let SubjectKind::Agent(persona) = &policy.kind else { continue };
         let unit = &policy.unit;
         // Skip a unit that systemd did not list, because the `units` check already reports it.
-        let Some(filter) = reported.get(unit).map(IpFilter::of) else { continue };
+        let Some(filter) = properties_by_unit.get(unit).map(IpFilter::of) else { continue };
 
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
         let blocked = filter.list_blocked(others.map(|(_, tcp)| tcp.address.ip()));
-        let own = settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|own| !own.ip().is_loopback());
+        let listen_address =
+            settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|listen_address| !listen_address.ip().is_loopback());
 
         if let Some(blocked) = blocked {
             let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
             let fix =
                 format!("run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it");
-            section.warning("tcp-filtered", unit, text, platform().allow_addresses_advice(fix, "tcpAllow"));
-        } else if let Some(own) = own.filter(|own| filter.allows_loopback_alone() && filter.blocks(own.ip())) {
-            let text = format!("{persona} listens on {own}, but the unit's IP filter allows only loopback");
+            section.warning("tcp-filtered", unit, text, current_platform().allow_addresses_advice(fix, "tcpAllow"));
+        } else if let Some(listen_address) =
+            listen_address.filter(|listen_address| filter.allows_loopback_alone() && filter.blocks(listen_address.ip()))
+        {
+            let text = format!("{persona} listens on {listen_address}, but the unit's IP filter allows only loopback");
             let fix = format!(
                 "run `systemctl edit {unit}`, add the addresses of peers and inspectors to IPAddressAllow= under \
                  [Service], and restart it"
             );
-            section.warning("tcp-filtered", unit, text, platform().allow_addresses_advice(fix, "tcpAllow"));
+            section.warning("tcp-filtered", unit, text, current_platform().allow_addresses_advice(fix, "tcpAllow"));
         }
     }
 }

@@ -12,21 +12,23 @@ const TOOL_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Runs a tool and returns its standard output, even if it exits with an error.
 ///
 /// # Errors
-/// [`FileReadError::Absent`] if the tool is not installed; [`FileReadError::Other`] if it times out, or fails without any output.
+/// [`FileReadError::Absent`] if the tool is not installed; [`FileReadError::Other`] if it times out, or fails without
+/// any output.
 pub async fn read_output(argv: &[&str]) -> Result<String, FileReadError> {
     let Some((program, arguments)) = argv.split_first() else { return Err(FileReadError::Absent) };
     tools::capture_text(tools::command(program).args(arguments), TOOL_TIME_LIMIT)
         .await
-        .map_err(|error| describe_tool_error(program, arguments, error))
+        .map_err(|error| convert_tool_error(program, arguments, error))
 }
 
 pub(crate) async fn systemctl_show(units: &[&str], properties: &str) -> Result<ShownProperties, FileReadError> {
     systemctl::show(units, properties, TOOL_TIME_LIMIT)
         .await
-        .map_err(|error| describe_tool_error("systemctl", &["show"], error))
+        .map_err(|error| convert_tool_error("systemctl", &["show"], error))
 }
 
-fn describe_tool_error(program: &str, arguments: &[&str], error: ToolError) -> FileReadError {
+/// Converts a tool's failure into the reason for a skipped check. A tool that is not installed counts as absent.
+fn convert_tool_error(program: &str, arguments: &[&str], error: ToolError) -> FileReadError {
     match error {
         ToolError::NotRun(error) if error.kind() == ErrorKind::NotFound => FileReadError::Absent,
         ToolError::NotRun(error) => FileReadError::Other(format!("{program}: {error}")),

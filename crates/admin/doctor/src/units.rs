@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 use zeta_bft_host::tools::systemctl::ShownProperties;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::site::is_declared_stop;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
@@ -21,7 +21,7 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedD
     IPAddressAllow,IPAddressDeny,Environment,EnvironmentFiles,WorkingDirectory,MainPID,ExecStart";
 
 /// The highest `TimeoutStopSec=` that is accepted for a daemon's unit.
-const STOP_LIMIT: Duration = Duration::from_secs(15);
+const MAX_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One unit's properties, by name.
 pub type UnitPropertyMap = BTreeMap<String, String>;
@@ -38,8 +38,9 @@ pub(super) fn is_disabled(unit: &UnitPropertyMap) -> bool {
 }
 
 /// The command that unmasks a unit. Without `--runtime`, systemctl leaves a mask under /run in place.
-pub(super) fn unmask_command(unit: &str, facts: &UnitPropertyMap) -> String {
-    let flag = if property(facts, "UnitFileState") == "masked-runtime" { "--runtime " } else { "" };
+pub(super) fn unmask_command(unit: &str, properties: &UnitPropertyMap) -> String {
+    let flag = if property(properties, "UnitFileState") == "masked-runtime" { "--runtime " } else { "" };
+    // `required_units` makes up the instance name `doctor` for a template, and it is the template that is masked.
     format!("systemctl unmask {flag}{}", unit.replace("@doctor.", "@."))
 }
 
@@ -67,7 +68,7 @@ pub enum UnitRole {
 
 impl UnitRole {
     /// Whether the unit runs a part of zeta-bft, rather than k3s or another guarded service.
-    const fn is_ours(&self) -> bool {
+    const fn is_part_of_zeta_bft(&self) -> bool {
         !matches!(self, Self::K3s | Self::Other(_))
     }
 }
@@ -81,21 +82,21 @@ pub fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
         ("zeta-bft-warden.socket".to_owned(), UnitRole::WardenSocket),
         ("zeta-bft.target".to_owned(), UnitRole::Target),
     ]);
-    if settings.needs_checks() {
+    if settings.needs_checks_service() {
         units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), UnitRole::Lookout);
     }
 
     for policy in settings.policy.subjects.values() {
-        let part = match &policy.kind {
+        let role = match &policy.kind {
             SubjectKind::Wrapper(persona) => UnitRole::Of(DaemonRole::Wrapper(persona.clone())),
             SubjectKind::Agent(persona) => UnitRole::Of(DaemonRole::Agent(persona.clone())),
             SubjectKind::K3s => UnitRole::K3s,
             SubjectKind::Unit => UnitRole::Other(policy.uid),
         };
-        if part == UnitRole::K3s {
+        if role == UnitRole::K3s {
             units.insert("zeta-bft-lookout.service".to_owned(), UnitRole::Lookout);
         }
-        units.insert(policy.unit.clone(), part);
+        units.insert(policy.unit.clone(), role);
 
         for rung in &policy.ladder {
             let template = match &rung.action {
@@ -134,12 +135,12 @@ pub fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.
 pub(super) fn missing_executor_program<'a>(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     units: &'a BTreeMap<String, UnitPropertyMap>,
 ) -> Option<&'a str> {
     let command = units.get("zeta-bft-hand.service")?.get("ExecStart")?;
     let program = command.split(' ').find_map(|word| word.strip_prefix("path="))?;
-    let is_missing = matches!(node.look(program.as_ref()), Err(FileReadError::Absent));
+    let is_missing = matches!(file_system.look(program.as_ref()), Err(FileReadError::Absent));
     is_missing.then_some(program)
 }
 
@@ -153,18 +154,26 @@ fn parse_time_span(text: &str) -> Option<Duration> {
 
 /// The personas' units that have no wrapper to check: they run something else, such as a shell loop, or the
 /// configuration keeps them stopped.
-pub(super) fn without_wrapper(settings: &Settings, reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
-    let lacks_wrapper = |(unit, part): &(String, UnitRole)| {
-        let Some(facts) = reported.get(unit) else { return false };
-        is_unadopted(part, facts) || runs_earlier_program(part, facts) || is_declared_stopped(part, facts)
+pub(super) fn units_without_wrapper(
+    settings: &Settings,
+    properties_by_unit: &BTreeMap<String, UnitPropertyMap>,
+) -> Vec<String> {
+    let lacks_wrapper = |(unit, role): &(String, UnitRole)| {
+        let Some(properties) = properties_by_unit.get(unit) else { return false };
+        is_unadopted(role, properties)
+            || runs_earlier_program(role, properties)
+            || is_declared_stopped(role, properties)
     };
     required_units(settings).into_iter().filter(lacks_wrapper).map(|(unit, _)| unit).collect()
 }
 
 /// The personas that the configuration keeps stopped.
-pub(super) fn stopped_personas(settings: &Settings, reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<PersonaId> {
-    let stopped = |(unit, part): (String, UnitRole)| match &part {
-        UnitRole::Of(DaemonRole::Wrapper(persona)) if is_declared_stopped(&part, reported.get(&unit)?) => {
+pub(super) fn stopped_personas(
+    settings: &Settings,
+    properties_by_unit: &BTreeMap<String, UnitPropertyMap>,
+) -> Vec<PersonaId> {
+    let stopped = |(unit, role): (String, UnitRole)| match &role {
+        UnitRole::Of(DaemonRole::Wrapper(persona)) if is_declared_stopped(&role, properties_by_unit.get(&unit)?) => {
             Some(persona.clone())
         }
         _ => None,
@@ -173,67 +182,69 @@ pub(super) fn stopped_personas(settings: &Settings, reported: &BTreeMap<String, 
 }
 
 /// Whether the `ExecStart=` of a persona's unit runs something other than that persona's wrapper.
-fn is_unadopted(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
-    let UnitRole::Of(DaemonRole::Wrapper(persona)) = part else { return false };
-    let command = property(facts, "ExecStart");
-    !command.is_empty() && !ServiceDefinition::from_exec_start(command).names_wrapper(persona.as_str())
+fn is_unadopted(role: &UnitRole, properties: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(persona)) = role else { return false };
+    let command = property(properties, "ExecStart");
+    !command.is_empty() && !ServiceDefinition::from_exec_start(command).starts_wrapper_for(persona.as_str())
 }
 
 /// Whether a persona's unit is running a process other than the wrapper. An earlier definition of the unit must have
 /// started that process.
-fn runs_earlier_program(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
-    let UnitRole::Of(DaemonRole::Wrapper(_)) = part else { return false };
-    let Ok(pid) = property(facts, "MainPID").parse() else { return false };
-    let is_running = property(facts, "ActiveState") == "active";
+fn runs_earlier_program(role: &UnitRole, properties: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(_)) = role else { return false };
+    let Ok(pid) = property(properties, "MainPID").parse() else { return false };
+    let is_running = property(properties, "ActiveState") == "active";
     is_running
-        && ServiceDefinition::from_exec_start(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
+        && ServiceDefinition::from_exec_start(property(properties, "ExecStart")).is_wrapper_process(pid) == Some(false)
 }
 
 /// Whether the configuration keeps a persona's unit stopped.
-pub(super) fn is_declared_stopped(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
-    let UnitRole::Of(DaemonRole::Wrapper(persona)) = part else { return false };
-    let reason = match (property(facts, "LoadState"), property(facts, "ActiveState")) {
+pub(super) fn is_declared_stopped(role: &UnitRole, properties: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(persona)) = role else { return false };
+    let reason = match (property(properties, "LoadState"), property(properties, "ActiveState")) {
         ("masked", _) => Reason::Masked,
-        (_, "inactive") if is_disabled(facts) => Reason::Disabled,
+        (_, "inactive") if is_disabled(properties) => Reason::Disabled,
         _ => return false,
     };
     is_declared_stop(persona.as_str(), reason)
 }
 
-/// Checks the `reported` properties of each unit in `wanted`. A unit that systemd did not report is listed as not
+/// Checks the properties of each unit in `required`. A unit that systemd did not report is listed as not
 /// checked.
 pub fn check(
-    wanted: &BTreeMap<String, UnitRole>,
-    reported: &BTreeMap<String, UnitPropertyMap>,
-    cast: &DaemonUsers,
+    required: &BTreeMap<String, UnitRole>,
+    properties_by_unit: &BTreeMap<String, UnitPropertyMap>,
+    daemon_users: &DaemonUsers,
     accounts: &Accounts,
 ) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Units);
-    let k3s: Vec<_> =
-        wanted.iter().filter(|(_, part)| **part == UnitRole::K3s).map(|(unit, _)| unit.as_str()).collect();
-    for (unit, part) in wanted {
-        match reported.get(unit) {
-            Some(facts) => UnitChecker { unit, part, facts, section: &mut section }.check(&k3s, cast, accounts),
+    let k3s_units: Vec<_> =
+        required.iter().filter(|(_, role)| **role == UnitRole::K3s).map(|(unit, _)| unit.as_str()).collect();
+    for (unit, role) in required {
+        match properties_by_unit.get(unit) {
+            Some(properties) => {
+                UnitChecker { unit, role, properties, section: &mut section }.check(&k3s_units, daemon_users, accounts)
+            }
             None => section.skipped("unit-unread", unit, "systemd did not report this unit; the name may be an alias"),
         }
     }
     section.summed_up(format!(
         "{} units are loaded and enabled, run as the expected users, and do not wait for k3s or the network",
-        wanted.len()
+        required.len()
     ))
 }
 
 /// Runs the checks for one unit, and adds the findings to `section`.
 struct UnitChecker<'a> {
     unit: &'a str,
-    part: &'a UnitRole,
-    facts: &'a UnitPropertyMap,
+    role: &'a UnitRole,
+    properties: &'a UnitPropertyMap,
     section: &'a mut ReportSection,
 }
 
 impl<'a> UnitChecker<'a> {
     fn property(&self, name: &str) -> &'a str {
-        property(self.facts, name)
+        property(self.properties, name)
     }
 
     fn error(&mut self, id: &'static str, text: impl Into<String>, fix: impl Into<String>) {
@@ -246,12 +257,15 @@ impl<'a> UnitChecker<'a> {
 
     /// The advice to add `lines` to the unit with a drop-in, or to reinstall the unit.
     fn drop_in_advice(&self, lines: &str) -> String {
+        // Name the template, not the instance `doctor` that `required_units` made up.
         let unit = self.unit.replace("@doctor.", "@.");
-        format!("{}, or {}", platform().edit_unit_advice(&unit, lines), platform().reinstall_advice())
+        format!("{}, or {}", current_platform().edit_unit_advice(&unit, lines), current_platform().reinstall_advice())
     }
 
-    fn check(mut self, k3s: &[&str], cast: &DaemonUsers, accounts: &Accounts) {
-        if is_declared_stopped(self.part, self.facts) || !self.check_loaded() {
+    /// Runs the checks that apply to the unit's role. Stops early for a unit that is meant to be stopped, is not
+    /// loaded, or does not run its persona's wrapper.
+    fn check(mut self, k3s_units: &[&str], daemon_users: &DaemonUsers, accounts: &Accounts) {
+        if is_declared_stopped(self.role, self.properties) || !self.check_loaded() {
             return;
         }
         if self.property("NeedDaemonReload") == "yes" {
@@ -260,24 +274,24 @@ impl<'a> UnitChecker<'a> {
 
         // Skip the remaining checks for a persona's unit that does not run the wrapper. Following their advice, such as
         // setting Type=notify, would make systemd kill the unit's current program.
-        if is_unadopted(self.part, self.facts) {
+        if is_unadopted(self.role, self.properties) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
-            return self.error("unit-not-adopted", text, platform().adopt_advice());
+            return self.error("unit-not-adopted", text, current_platform().adopt_unit_advice());
         }
-        if runs_earlier_program(self.part, self.facts) {
+        if runs_earlier_program(self.role, self.properties) {
             let text = "the unit still runs its earlier program, so its persona is not checked or restarted";
             let fix = format!("run `systemctl restart {}`, which interrupts a tick in progress", self.unit);
             return self.error("unit-not-adopted", text, fix);
         }
 
-        if self.part.is_ours() {
-            self.check_independent_of_k3s(k3s);
+        if self.role.is_part_of_zeta_bft() {
+            self.check_independent_of_k3s(k3s_units);
         }
         self.check_enabled();
-        match self.part {
-            UnitRole::Warden => self.check_daemon_settings(cast.names.get(&DaemonRole::Warden), accounts),
-            UnitRole::Of(role) => self.check_daemon_settings(cast.names.get(role), accounts),
-            UnitRole::K3s => self.check_k3s_watchdog(),
+        match self.role {
+            UnitRole::Warden => self.check_daemon_settings(daemon_users.names.get(&DaemonRole::Warden), accounts),
+            UnitRole::Of(daemon) => self.check_daemon_settings(daemon_users.names.get(daemon), accounts),
+            UnitRole::K3s => self.check_no_k3s_watchdog(),
             UnitRole::Other(Some(uid)) => self.check_user(Some(&accounts.name_of(*uid)), accounts),
             UnitRole::Lookout => self.check_collector_active(),
             // The warden lists a stopped executor. Its service may be inactive, because the socket starts it.
@@ -286,7 +300,7 @@ impl<'a> UnitChecker<'a> {
         }
     }
 
-    /// Checks that a collector is running or starting.
+    /// Warns unless this unit, which is the k3s collector or the evidence service, is running or starting.
     fn check_collector_active(&mut self) {
         let state = self.property("ActiveState");
         if state.is_empty() || ActiveState::from_word(state).is_some_and(ActiveState::is_started) {
@@ -306,15 +320,16 @@ impl<'a> UnitChecker<'a> {
         }
     }
 
+    /// Warns that the unit is masked, and says how to unmask it.
     fn report_masked(&mut self) {
-        let persona = match self.part {
+        let persona = match self.role {
             UnitRole::Of(DaemonRole::Wrapper(persona)) => Some(persona.as_str()),
             _ => None,
         };
-        let command = unmask_command(self.unit, self.facts);
+        let command = unmask_command(self.unit, self.properties);
         let fix = format!(
             "if this is not intended, {}",
-            platform().unmask_advice(&self.unit.replace("@doctor.", "@."), persona, &command)
+            current_platform().unmask_unit_advice(&self.unit.replace("@doctor.", "@."), persona, &command)
         );
         self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
     }
@@ -324,10 +339,10 @@ impl<'a> UnitChecker<'a> {
         match self.property("LoadState") {
             "loaded" => return true,
             "not-found" => {
-                let fix = if self.part.is_ours() {
-                    platform().reinstall_advice()
+                let fix = if self.role.is_part_of_zeta_bft() {
+                    current_platform().reinstall_advice()
                 } else {
-                    format!("install the service, or remove it from {}", platform().configuration_name())
+                    format!("install the service, or remove it from {}", current_platform().configuration_name())
                 };
                 let text = "the unit does not exist, so it cannot be watched or repaired";
                 self.error("unit-missing", text, fix);
@@ -344,9 +359,9 @@ impl<'a> UnitChecker<'a> {
 
     /// Checks that the unit does not depend on k3s or `network-online.target`, because it then could not start during
     /// the outage that it should repair. Also checks that `k3s-killall.sh` would not match its name.
-    fn check_independent_of_k3s(&mut self, k3s: &[&str]) {
+    fn check_independent_of_k3s(&mut self, k3s_units: &[&str]) {
         let is_forbidden = |name: &str| {
-            k3s.contains(&name)
+            k3s_units.contains(&name)
                 || name == "network-online.target"
                 || (name.starts_with("k3s") && name.ends_with(".service"))
         };
@@ -363,28 +378,30 @@ impl<'a> UnitChecker<'a> {
             self.error(
                 "unit-name",
                 text,
-                format!("rename the unit and set `unit` in {}", platform().configuration_name()),
+                format!("rename the unit and set `unit` in {}", current_platform().configuration_name()),
             );
         }
     }
 
+    /// Warns if the unit is disabled or masked. A template's instance may be disabled, because it starts on demand.
     fn check_enabled(&mut self) {
-        if is_disabled(self.facts) && *self.part != UnitRole::Instance {
+        if is_disabled(self.properties) && *self.role != UnitRole::Instance {
             let text = "the unit is disabled, so it is not repaired and does not start at boot";
             let command = format!("systemctl enable {}", self.unit);
-            let fix = format!("if this is not intended, {}", platform().enable_advice(self.unit, &command));
+            let fix =
+                format!("if this is not intended, {}", current_platform().enable_unit_advice(self.unit, &command));
             self.warning("unit-disabled", text, fix);
         } else if matches!(self.property("UnitFileState"), "masked" | "masked-runtime") {
             self.report_masked();
         }
     }
 
-    /// Checks that the unit runs as the user `wanted`, if one is given.
-    fn check_user(&mut self, wanted: Option<&String>, accounts: &Accounts) {
-        let Some(wanted) = wanted else { return };
+    /// Checks that the unit runs as the user `expected`, if one is given.
+    fn check_user(&mut self, expected: Option<&String>, accounts: &Accounts) {
+        let Some(expected) = expected else { return };
         if self.property("DynamicUser") == "yes" {
-            let text = format!("DynamicUser=yes changes its user at each start, but {wanted} is expected");
-            let fix = self.drop_in_advice(&format!("DynamicUser=no and User={wanted}"));
+            let text = format!("DynamicUser=yes changes its user at each start, but {expected} is expected");
+            let fix = self.drop_in_advice(&format!("DynamicUser=no and User={expected}"));
             return self.error("unit-user", text, fix);
         }
 
@@ -393,9 +410,9 @@ impl<'a> UnitChecker<'a> {
             user => user,
         };
         let uid_of = |name: &str| accounts.user(name).map(|user| user.uid).or_else(|| name.parse().ok());
-        let is_same_user = match (uid_of(actual), uid_of(wanted)) {
+        let is_same_user = match (uid_of(actual), uid_of(expected)) {
             (Some(actual_uid), Some(wanted_uid)) => actual_uid == wanted_uid,
-            _ => actual == wanted,
+            _ => actual == expected,
         };
         if !is_same_user {
             let why = if uid_of(actual) == Some(0) {
@@ -403,12 +420,12 @@ impl<'a> UnitChecker<'a> {
             } else {
                 "its connections to the other daemons are rejected"
             };
-            let text = format!("runs as {actual} instead of {wanted}, so {why}");
-            let fix = self.drop_in_advice(&format!("User={wanted}"));
+            let text = format!("runs as {actual} instead of {expected}, so {why}");
+            let fix = self.drop_in_advice(&format!("User={expected}"));
             self.error(
                 "unit-user",
                 text,
-                format!("{fix}; or set user = \"{actual}\" in {}", platform().configuration_name()),
+                format!("{fix}; or set user = \"{actual}\" in {}", current_platform().configuration_name()),
             );
         }
     }
@@ -434,12 +451,12 @@ impl<'a> UnitChecker<'a> {
         }
 
         let stop = self.property("TimeoutStopUSec");
-        if parse_time_span(stop).is_none_or(|stop| stop > STOP_LIMIT) {
+        if parse_time_span(stop).is_none_or(|stop| stop > MAX_STOP_TIMEOUT) {
             let text = format!("TimeoutStopSec={stop} delays the repair of a process that ignores SIGTERM");
             self.warning("unit-stop-timeout", text, self.drop_in_advice("TimeoutStopSec=10s"));
         }
 
-        let text = match (self.property("Restart"), self.part) {
+        let text = match (self.property("Restart"), self.role) {
             ("always", _) => return,
             (restart, UnitRole::Warden) => format!("Restart={restart}, but only systemd can restart the warden"),
             (restart, UnitRole::Of(DaemonRole::Agent(_))) => {
@@ -450,19 +467,21 @@ impl<'a> UnitChecker<'a> {
         self.error("unit-restart", text, self.drop_in_advice("Restart=always"));
     }
 
-    fn check_k3s_watchdog(&mut self) {
+    fn check_no_k3s_watchdog(&mut self) {
         let watchdog = self.property("WatchdogUSec");
         if parse_time_span(watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
             let text =
                 format!("WatchdogSec={watchdog}, but k3s sends no watchdog pings, so systemd will keep killing it");
-            self.error("k3s-watchdog", text, platform().edit_unit_advice(self.unit, "WatchdogSec=0"));
+            self.error("k3s-watchdog", text, current_platform().edit_unit_advice(self.unit, "WatchdogSec=0"));
         }
     }
 }
 
 /// The unit files and drop-ins of these units.
-pub fn unit_files(reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
-    let lists = reported.values().flat_map(|facts| ["FragmentPath", "DropInPaths"].map(|name| property(facts, name)));
+pub fn unit_files(properties_by_unit: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
+    let lists = properties_by_unit
+        .values()
+        .flat_map(|properties| ["FragmentPath", "DropInPaths"].map(|name| property(properties, name)));
     let files: BTreeSet<_> = lists.flat_map(str::split_whitespace).collect();
     files.into_iter().map(str::to_owned).collect()
 }

@@ -4,16 +4,17 @@
 use super::accounts::{Accounts, DaemonUsers};
 use super::finding::{CheckGroup, ReportSection};
 use std::collections::BTreeMap;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
-/// Checks the daemons' users. `may_share` is `allow_shared_uid` from the configuration.
-pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> ReportSection {
+/// Checks that each daemon's user exists, is not root, and runs no other daemon. With `may_share_uid`, which is
+/// `allow_shared_uid` from the configuration, a shared user is only a warning.
+pub fn check(daemon_users: &DaemonUsers, accounts: &Accounts, may_share_uid: bool) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Users);
-    let mut holders: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-    for (role, name) in &cast.names {
+    let mut roles_by_uid: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+    for (role, name) in &daemon_users.names {
         let Some(account) = accounts.user(name) else {
             let text = format!("the user does not exist, so {role} cannot start");
-            section.error("user-missing", name, text, platform().create_users_advice());
+            section.error("user-missing", name, text, current_platform().create_users_advice());
             continue;
         };
 
@@ -23,25 +24,25 @@ pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> Report
                 "user-is-root",
                 name,
                 text,
-                format!("create a system user for it and set `user` in {}", platform().configuration_name()),
+                format!("create a system user for it and set `user` in {}", current_platform().configuration_name()),
             );
         }
-        holders.entry(account.uid).or_default().push(role.to_string());
+        roles_by_uid.entry(account.uid).or_default().push(role.to_string());
     }
 
-    for (uid, roles) in holders.iter().filter(|(uid, roles)| **uid != 0 && roles.len() > 1) {
+    for (uid, roles) in roles_by_uid.iter().filter(|(uid, roles)| **uid != 0 && roles.len() > 1) {
         let name = accounts.name_of(*uid);
         let roles = roles.join(" and ");
         let text = format!("isolation off: {roles} share this user and can read, trace and kill each other");
         let fix = "give each its own system user";
-        if may_share {
+        if may_share_uid {
             section.warning(
                 "shared-uid",
                 &name,
                 text,
                 format!(
                     "{fix} and remove {}",
-                    platform().setting_name("`allow_shared_uid` from node.toml", "allowSharedUid")
+                    current_platform().setting_name("`allow_shared_uid` from node.toml", "allowSharedUid")
                 ),
             );
         } else {
@@ -49,7 +50,7 @@ pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> Report
         }
     }
 
-    section.summed_up(format!("{} separate users, none of them root", cast.names.len()))
+    section.summed_up(format!("{} separate users, none of them root", daemon_users.names.len()))
 }
 
 #[cfg(test)]

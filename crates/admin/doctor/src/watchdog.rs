@@ -7,49 +7,52 @@ use super::tools;
 use std::path::Path;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 use zeta_bft_host::tools::systemctl::ShownProperties;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
-const ID: &str = "hardware-watchdog";
+const FINDING_ID: &str = "hardware-watchdog";
 const SUBJECT: &str = "hardware watchdog";
 const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
 
-pub(super) async fn query_settings() -> Result<ShownProperties, FileReadError> {
+pub(super) async fn query_watchdog_settings() -> Result<ShownProperties, FileReadError> {
     tools::systemctl_show(&[], "RuntimeWatchdogUSec,WatchdogDevice").await
 }
 
-/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`query_settings`]). The
-/// device is never opened, because that would start its timer.
-pub(super) fn check(node: &FileSystemView, answer: Result<ShownProperties, FileReadError>) -> ReportSection {
+/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `settings` (from
+/// [`query_watchdog_settings`]). The device is never opened, because that would start its timer.
+pub(super) fn check(file_system: &FileSystemView, settings: Result<ShownProperties, FileReadError>) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Kernel);
-    let Some(answer) = section.ok_or_record_skip(ID, SUBJECT, answer) else { return section };
-    let Some(timeout) = answer.get("RuntimeWatchdogUSec") else {
-        section.skipped(ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
+    let Some(settings) = section.ok_or_record_skip(FINDING_ID, SUBJECT, settings) else { return section };
+    let Some(timeout) = settings.get("RuntimeWatchdogUSec") else {
+        section.skipped(FINDING_ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
         return section;
     };
 
-    let device = answer.get("WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
+    let device = settings.get("WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
     let device = device.unwrap_or("/dev/watchdog0");
     // These attributes exist only in kernels with CONFIG_WATCHDOG_SYSFS.
     let has_attribute = |attribute: &str, value: &str| {
         let file = format!("/sys/class/watchdog/{}/{attribute}", device.trim_start_matches("/dev/"));
-        node.read(&file).is_ok_and(|text| text.trim() == value)
+        file_system.read(&file).is_ok_and(|text| text.trim() == value)
     };
 
     let off = |why: String, next: &str| (format!("off: {why}; a hung kernel may stay hung"), Some(next.to_owned()));
-    let (text, next) = match timeout {
-        _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),
-        _ if has_attribute("identity", "Software Watchdog") => {
-            off(format!("{device} is only a kernel timer"), LOAD_DRIVER)
-        }
-        "0" if has_attribute("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
-        "0" => off(format!("systemd does not use {device}"), &platform().enable_watchdog_advice()),
-        _ if has_attribute("state", "inactive") => {
-            off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
-        }
-        "infinity" => (format!("on: systemd uses {device} with its default timeout"), None),
-        _ => (format!("on: systemd uses {device} with a timeout of {timeout}"), None),
+    let is_off_in_systemd = timeout == "0";
+    let (text, next) = if file_system.look(Path::new(device)).is_err() {
+        off(format!("there is no {device}"), LOAD_DRIVER)
+    } else if has_attribute("identity", "Software Watchdog") {
+        off(format!("{device} is only a kernel timer"), LOAD_DRIVER)
+    } else if is_off_in_systemd && has_attribute("state", "active") {
+        (format!("on: a program other than systemd uses {device}"), None)
+    } else if is_off_in_systemd {
+        off(format!("systemd does not use {device}"), &current_platform().enable_watchdog_advice())
+    } else if has_attribute("state", "inactive") {
+        off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
+    } else if timeout == "infinity" {
+        (format!("on: systemd uses {device} with its default timeout"), None)
+    } else {
+        (format!("on: systemd uses {device} with a timeout of {timeout}"), None)
     };
-    section.note(ID, SUBJECT, text, next);
+    section.note(FINDING_ID, SUBJECT, text, next);
     section
 }
 

@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, stopped_persona_marker};
 use zeta_bft_host::permissions::shell_quote_path;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const TARGET: &str = "zeta-bft.target";
 
@@ -33,7 +33,7 @@ pub struct ActivationPlan {
     /// A message to the operator for each unit that is left unchanged, such as a masked one.
     pub notes: Vec<String>,
     /// The units that have been enabled before.
-    pub known: BTreeSet<String>,
+    pub known_units: BTreeSet<String>,
 }
 
 /// The drop-in with which `adopt` takes over `unit`. The name sorts after the operator's own drop-ins.
@@ -47,6 +47,7 @@ pub fn known_units_file(paths: &Paths) -> PathBuf {
     paths.state().join("known-units")
 }
 
+/// Stores the list of the units that have been enabled before, one on each line.
 pub fn save_known_units(paths: &Paths, known: &BTreeSet<String>) -> io::Result<()> {
     let text: String = known.iter().flat_map(|unit| [unit, "\n"]).collect();
     files::replace(&known_units_file(paths), text.as_bytes(), 0o644)
@@ -67,7 +68,7 @@ pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
 /// Tells the operator how to turn `personas` off on a node that is set up, as [`keep_personas_stopped`] does on a new
 /// one. The instruction is one command, so that a single `sudo` covers it.
 pub fn stop_personas_instruction(settings: &Settings, personas: &[PersonaId]) -> String {
-    if platform().is_nixos() {
+    if current_platform().is_nixos() {
         let options: Vec<_> = personas.iter().map(|name| format!("zeta.bft.personas.{name}.stopped = true")).collect();
         return format!("set {}", options.join(", "));
     }
@@ -83,16 +84,21 @@ pub fn stop_personas_instruction(settings: &Settings, personas: &[PersonaId]) ->
 }
 
 /// The units that only the operator may enable: those that were enabled before, and those of stopped personas.
-pub fn load_known_units(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+pub fn load_known_units(paths: &Paths, policy: &Policy, enabled_units: &[String]) -> io::Result<BTreeSet<String>> {
     let stopped = policy.subjects.iter().filter(|(name, _)| stopped_persona_marker(paths, name.as_str()).exists());
-    let mut known = read_enabled_before(paths, policy, links)?;
+    let mut known = read_previously_enabled_units(paths, policy, enabled_units)?;
     known.extend(stopped.map(|(_, subject)| subject.unit.clone()));
     Ok(known)
 }
 
 /// Reads the list of units that have been enabled before. The file may be missing after an upgrade or a restore. The
-/// list is then inferred from the agents' state directories and from `links`, the units that `zeta-bft.target` wants.
-fn read_enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+/// list is then inferred from the agents' state directories and from `enabled_units`, the units that `zeta-bft.target`
+/// wants.
+fn read_previously_enabled_units(
+    paths: &Paths,
+    policy: &Policy,
+    enabled_units: &[String],
+) -> io::Result<BTreeSet<String>> {
     match files::read_text(&known_units_file(paths), files::SMALL_FILE) {
         Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -107,7 +113,7 @@ fn read_enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::
         let units: Vec<_> = subjects.map(|subject| subject.unit.clone()).collect();
         let agent_ran = paths.state().join(format!("agent-{persona}")).exists();
         any_agent_ran |= agent_ran;
-        if agent_ran || units.iter().any(|unit| links.contains(unit)) {
+        if agent_ran || units.iter().any(|unit| enabled_units.contains(unit)) {
             known.extend(units);
         } else {
             new.extend(units);
@@ -120,14 +126,14 @@ fn read_enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::
     Ok(known)
 }
 
-/// Decides which units to enable, start or retire. `links` are the units that `zeta-bft.target` wants, and `status`
-/// reads a unit's state from systemd.
+/// Decides which units to enable, start or retire. `enabled_units` are the units that `zeta-bft.target` wants. The
+/// `known_units` have been enabled before, so they are not enabled again. `read_status` asks systemd about a unit.
 pub fn plan_activation(
     policy: &Policy,
     in_fleet: bool,
-    links: &[String],
-    known: &BTreeSet<String>,
-    status: impl Fn(&str) -> Result<UnitStatus, CommandError>,
+    enabled_units: &[String],
+    known_units: &BTreeSet<String>,
+    read_status: impl Fn(&str) -> Result<UnitStatus, CommandError>,
 ) -> Result<ActivationPlan, CommandError> {
     let wrappers: BTreeMap<_, _> = policy
         .subjects
@@ -135,44 +141,46 @@ pub fn plan_activation(
         .filter(|(_, subject)| matches!(subject.kind, SubjectKind::Wrapper(_)))
         .map(|(name, subject)| (subject.unit.as_str(), name.as_str()))
         .collect();
-    let mut plan = ActivationPlan { known: known.clone(), ..ActivationPlan::default() };
+    let mut plan = ActivationPlan { known_units: known_units.clone(), ..ActivationPlan::default() };
 
-    for unit in outside::stale_units(links.iter().map(String::as_str), policy) {
-        let found = status(&unit)?;
+    for unit in outside::stale_units(enabled_units.iter().map(String::as_str), policy) {
+        let unit_status = read_status(&unit)?;
         let persona = unit.strip_prefix("zeta-").and_then(|name| name.strip_suffix(".service")).unwrap_or_default();
-        if !found.is_masked() && (unit.starts_with("zeta-bft-agent@") || is_packaged_wrapper(&unit, persona, &found)) {
-            plan.known.remove(&unit);
+        if !unit_status.is_masked()
+            && (unit.starts_with("zeta-bft-agent@") || is_packaged_wrapper(&unit, persona, &unit_status))
+        {
+            plan.known_units.remove(&unit);
             plan.retire.push(unit);
         }
     }
 
-    let target = status(TARGET)?;
-    let target_is_new = !known.contains(TARGET) && !target.is_enabled() && !target.is_masked();
+    let target = read_status(TARGET)?;
+    let target_is_new = !known_units.contains(TARGET) && !target.is_enabled() && !target.is_masked();
     let may_start = target.is_started() || target_is_new;
     let fleet = in_fleet.then(|| zeta_bft_fleet::settings::UNIT.to_owned());
     for unit in fleet.into_iter().chain(outside::wanted_units(policy)) {
-        let found = status(&unit)?;
-        if found.is_missing() {
+        let unit_status = read_status(&unit)?;
+        if unit_status.is_missing() {
             plan.missing.push(unit);
-        } else if found.is_masked() {
+        } else if unit_status.is_masked() {
             plan.notes.push(format!("{unit} is masked; left as it is"));
         } else if let Some(persona) = wrappers.get(unit.as_str())
-            && !is_packaged_wrapper(&unit, persona, &found)
+            && !is_packaged_wrapper(&unit, persona, &unit_status)
         {
-            if !found.starts_wrapper(persona) && found.runs_wrapper() != Some(true) {
+            if !unit_status.exec_start_names_wrapper(persona) && unit_status.runs_wrapper() != Some(true) {
                 plan.notes.push(format!(
                     "{unit} is your own unit and does not run the wrapper; left as it is. To guard it, run `zeta-bft adopt`"
                 ));
             }
-        } else if found.is_enabled() {
-            if !found.is_started() && (target.is_started() || unit == TARGET) {
+        } else if unit_status.is_enabled() {
+            if !unit_status.is_started() && (target.is_started() || unit == TARGET) {
                 plan.notes.push(format!("{unit} is not running; left as it is. To start it: systemctl start {unit}"));
             }
-            plan.known.insert(unit);
-        } else if known.contains(&unit) {
+            plan.known_units.insert(unit);
+        } else if known_units.contains(&unit) {
             plan.notes.push(format!("{unit} is disabled; left as it is. To run it: systemctl enable --now {unit}"));
         } else {
-            if may_start && !found.is_started() {
+            if may_start && !unit_status.is_started() {
                 plan.start.push(unit.clone());
             }
             plan.enable.push(unit);
@@ -184,9 +192,9 @@ pub fn plan_activation(
 
 /// Whether `unit` is the persona unit that the package ships, or a copy of it. False for a unit that the operator
 /// wrote, even if `zeta-bft adopt` has taken it over.
-pub fn is_packaged_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
-    let adopted = found.property_contains("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
-    found.starts_wrapper(persona) && found.property_contains("PartOf", TARGET) && !adopted
+pub fn is_packaged_wrapper(unit: &str, persona: &str, unit_status: &UnitStatus) -> bool {
+    let adopted = unit_status.property_contains("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
+    unit_status.exec_start_names_wrapper(persona) && unit_status.property_contains("PartOf", TARGET) && !adopted
 }
 
 #[cfg(test)]

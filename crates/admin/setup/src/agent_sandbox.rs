@@ -12,7 +12,7 @@ use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::ServiceManager;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 const DROP_IN_NAME: &str = "zeta-bft-runbooks.conf";
@@ -36,7 +36,7 @@ pub fn update(settings: &Settings) -> Result<(), Failure> {
 pub fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
-    if ServiceManager::for_paths(&settings.paths) != ServiceManager::Systemd || platform().is_nixos() {
+    if ServiceManager::for_paths(&settings.paths) != ServiceManager::Systemd || current_platform().is_nixos() {
         return false;
     }
 
@@ -47,17 +47,17 @@ pub fn is_outdated(settings: &Settings) -> bool {
 /// The text that the drop-in should have, or `None` if the agents need no drop-in.
 fn drop_in_text(settings: &Settings) -> Option<String> {
     let header = "# Written by `zeta-bft apply`, so that the agents can run the probes and the runbooks' checks.";
-    exec_paths(settings).map(|paths| format!("{header}\n[Service]\nExecPaths={paths}\n"))
+    extra_exec_paths(settings).map(|paths| format!("{header}\n[Service]\nExecPaths={paths}\n"))
 }
 
 /// What the agents' `ExecPaths=` needs in addition to the shipped value. `None` if they run no program.
-fn exec_paths(settings: &Settings) -> Option<String> {
+fn extra_exec_paths(settings: &Settings) -> Option<String> {
     let checks = settings.runbooks.iter().filter(|runbook| !runbook.check_as_root).map(|runbook| &runbook.check[0]);
     let probes = settings.probes.values().filter_map(|probe| match &probe.target {
         ProbeTarget::Exec { argv } => argv.first(),
         ProbeTarget::Http { .. } | ProbeTarget::Tcp { .. } => None,
     });
-    allow_list(&checks.chain(probes).flat_map(|program| paths_needed_by(program)).collect())
+    format_exec_paths(&checks.chain(probes).flat_map(|program| paths_needed_by(program)).collect())
 }
 
 /// The real paths that must be executable to run `program`: the program itself and, for a script, its interpreter.
@@ -82,7 +82,7 @@ fn write_drop_in(path: &Path, text: &str) -> io::Result<()> {
 
 /// The `ExecPaths=` value that allows `programs`; `None` if there are none. It also allows /usr, /bin and /sbin,
 /// because a script needs its tools.
-fn allow_list(programs: &BTreeSet<String>) -> Option<String> {
+fn format_exec_paths(programs: &BTreeSet<String>) -> Option<String> {
     if programs.is_empty() {
         return None;
     }
@@ -102,7 +102,7 @@ mod tests {
     fn with_probe(probe: &str) -> Option<String> {
         let text =
             format!("{}[subjects.db]\nkind = 'unit'\nunit = 'db'\nprobe = {{ {probe} }}", default_up_toml(false));
-        exec_paths(&parse(&text, "node.toml", &Paths::below("/nonexistent".as_ref())).unwrap())
+        extra_exec_paths(&parse(&text, "node.toml", &Paths::below("/nonexistent".as_ref())).unwrap())
     }
 
     #[test]
@@ -126,6 +126,6 @@ mod tests {
     #[test]
     fn paths_are_quoted_and_cannot_add_a_setting() {
         let programs = ["/usr/bin/test", "/opt/a b%i", "/opt/x\nUser=root"].map(str::to_owned);
-        assert_eq!(allow_list(&programs.into()).unwrap(), r#"/usr -/bin -/sbin "-/opt/a b%%i""#);
+        assert_eq!(format_exec_paths(&programs.into()).unwrap(), r#"/usr -/bin -/sbin "-/opt/a b%%i""#);
     }
 }

@@ -76,50 +76,56 @@ impl Ca {
         Ok((ca, written))
     }
 
+    /// The issuer that signs with this CA's key, named after the roster's cluster and node.
     fn authority<'a>(&'a self, roster: &'a Roster) -> CertificateAuthority<'a> {
         let statement = roster.statement();
         CertificateAuthority::new(&self.key, &statement.cluster, &statement.node)
     }
 
-    /// Issues a new certificate, valid for `life`, to each persona in the roster.
-    pub fn certify_agents(&self, paths: &Paths, roster: &Roster, life: Duration) -> Result<WrittenFiles, CertifyError> {
+    /// Issues a new certificate, valid for `validity`, to each persona in the roster.
+    pub fn certify_agents(
+        &self,
+        paths: &Paths,
+        roster: &Roster,
+        validity: Duration,
+    ) -> Result<WrittenFiles, CertifyError> {
         let mut written = Vec::new();
         for member in roster.members() {
-            let pem = self.authority(roster).agent(&member.persona, member.key, Validity::lasting(life))?;
-            let place = TlsPaths::of_agent(paths, &member.persona);
-            check_certificate(&TlsMaterial::with(&pem, &place)?, &member.key, &place, paths)?;
+            let pem = self.authority(roster).agent(&member.persona, member.key, Validity::lasting(validity))?;
+            let tls_paths = TlsPaths::of_agent(paths, &member.persona);
+            check_certificate(&TlsMaterial::with(&pem, &tls_paths)?, &member.key, &tls_paths, paths)?;
             write_and_record(paths.tls_certificate(member.persona.as_str()), pem.as_bytes(), &mut written)?;
         }
         Ok(written)
     }
 
-    /// Writes the key and certificate of an inspector (a read-only remote client) into `into`, with the CA certificate
-    /// and roster that it needs to verify agents. Also adds the certificate to those that this node accepts. An
-    /// existing key is reused.
+    /// Writes the key and certificate of an inspector (a read-only remote client) into `inspector_directory`, with the
+    /// CA certificate and roster that it needs to verify agents. Also adds the certificate to those that this node
+    /// accepts. An existing key is reused.
     pub fn certify_inspector(
         &self,
         paths: &Paths,
         roster: &Roster,
         name: &InspectorName,
-        into: &Path,
-        life: Duration,
+        inspector_directory: &Path,
+        validity: Duration,
     ) -> Result<WrittenFiles, CertifyError> {
-        create_directory(into, 0o700)?;
+        create_directory(inspector_directory, 0o700)?;
         let mut written = Vec::new();
-        let key = load_or_generate_key(&into.join("inspector.pem"), &mut written)?;
-        let pem = self.authority(roster).inspector(name, key.public(), Validity::lasting(life))?;
+        let key = load_or_generate_key(&inspector_directory.join("inspector.pem"), &mut written)?;
+        let pem = self.authority(roster).inspector(name, key.public(), Validity::lasting(validity))?;
 
         for (from, name) in [(paths.tls_ca(), "ca.crt"), (paths.roster(), "roster")] {
             let bytes = files::read_regular(&from, zeta_bft_config::roster::MAX_BYTES).map_err(|error| {
                 let source = io::Error::new(error.kind(), format!("cannot read {}: {error}", from.display()));
-                CertifyError::Io { path: into.join(name), source }
+                CertifyError::Io { path: inspector_directory.join(name), source }
             })?;
-            write_and_record(into.join(name), &bytes, &mut written)?;
+            write_and_record(inspector_directory.join(name), &bytes, &mut written)?;
         }
 
-        let place = TlsPaths::of_inspector(into);
-        check_certificate(&TlsMaterial::with(&pem, &place)?, &key.public(), &place, paths)?;
-        write_and_record(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
+        let tls_paths = TlsPaths::of_inspector(inspector_directory);
+        check_certificate(&TlsMaterial::with(&pem, &tls_paths)?, &key.public(), &tls_paths, paths)?;
+        write_and_record(inspector_directory.join("inspector.crt"), pem.as_bytes(), &mut written)?;
 
         // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
         // files are written.
@@ -132,8 +138,8 @@ impl Ca {
 /// Checks that every persona in the roster has a certificate for its key, signed by the CA. Stops at the first failure.
 pub fn check_agents(paths: &Paths, roster: &Roster) -> Result<(), CertifyError> {
     roster.members().try_for_each(|member| {
-        let place = TlsPaths::of_agent(paths, &member.persona);
-        check_certificate(&TlsMaterial::read(&place)?, &member.key, &place, paths)
+        let tls_paths = TlsPaths::of_agent(paths, &member.persona);
+        check_certificate(&TlsMaterial::read(&tls_paths)?, &member.key, &tls_paths, paths)
     })
 }
 
@@ -141,10 +147,10 @@ pub fn check_agents(paths: &Paths, roster: &Roster) -> Result<(), CertifyError> 
 fn check_certificate(
     material: &TlsMaterial,
     key: &PublicKey,
-    place: &TlsPaths,
+    tls_paths: &TlsPaths,
     paths: &Paths,
 ) -> Result<(), CertifyError> {
-    material.check_own(key, place)?;
+    material.check_own(key, tls_paths)?;
     material.check_vouched().map_err(|source| CertifyError::NotVouched { certificate: paths.tls_ca(), source })
 }
 
@@ -153,6 +159,7 @@ fn create_directory(path: &Path, mode: u32) -> Result<(), CertifyError> {
     made.map_err(|source| CertifyError::Io { path: path.to_owned(), source })
 }
 
+/// Replaces the file at `path` with a world-readable one that holds `bytes`, and adds its path to `written`.
 fn write_and_record(path: PathBuf, bytes: &[u8], written: &mut WrittenFiles) -> Result<(), CertifyError> {
     files::replace(&path, bytes, 0o644).map_err(|source| CertifyError::Io { path: path.clone(), source })?;
     written.push(path);

@@ -12,7 +12,7 @@ use zeta_bft_k3s::settings::config::DEFAULT_GRACE;
 use zeta_bft_k3s::settings::discovery::{DiscoveryError, K3sSetup, discover, read_server_addresses};
 use zeta_bft_k3s::{K3sSettings, read_listener_uids};
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
 pub(crate) const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
@@ -47,8 +47,12 @@ pub fn unguarded_k3s_hint(settings: &Settings) -> Option<String> {
     if !settings.k3s.is_empty() || ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return None;
     }
-    Some(match find_k3s(None)? {
-        _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s_advice()),
+    let found = find_k3s(None)?;
+    if current_platform().is_nixos() {
+        return Some(format!("Found k3s. To guard it, {}.", current_platform().guard_k3s_advice()));
+    }
+
+    Some(match found {
         Ok(K3sInstallation { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
         Err(error) => {
             format!(
@@ -66,11 +70,11 @@ pub fn credential_directory(paths: &Paths) -> PathBuf {
 
 /// The line of a k3s subject that selects the client certificate in `directory`.
 pub fn credential_line(directory: &Path) -> String {
-    let [certificate, key] = ["client.crt", "client.key"].map(|name| toml_string(&directory.join(name)));
+    let [certificate, key] = ["client.crt", "client.key"].map(|name| path_as_toml(&directory.join(name)));
     format!("credential = {{ certificate = {certificate}, key = {key} }}")
 }
 
-fn toml_string(path: &Path) -> toml::Value {
+fn path_as_toml(path: &Path) -> toml::Value {
     path.to_string_lossy().into_owned().into()
 }
 
@@ -92,27 +96,27 @@ impl K3sInstallation {
         }
 
         let unit = UnitStatus::read(&self.unit).ok()?;
-        let is_fully_started = listens(self.setup.kubelet) && has_joined(&unit, clock::since_unix_epoch());
+        let is_fully_started = listens(self.setup.kubelet) && has_worker_joined(&unit, clock::since_unix_epoch());
         if is_fully_started { Some(true) } else { None }
     }
 
     /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
     /// collector discovers them at each k3s start.
-    pub fn subject_toml(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
+    pub fn subject_toml(&self, credential_directory: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
         let role = if self.setup.server { "server" } else { "agent" };
         let mut text = format!(
             "# Written by `zeta-bft guard k3s`. You may edit it; {} lists the options.\n\
              [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
             manual::page_path("k3s.md"),
             toml::Value::from(&*self.unit),
-            toml_string(&credentials.join("ca.crt")),
+            path_as_toml(&credential_directory.join("ca.crt")),
         );
         text.push_str("exit0 = \"fault\" # k3s exits with 0 when containerd or another component dies\n");
         if has_certificate {
-            let _ = writeln!(text, "{}", credential_line(credentials));
+            let _ = writeln!(text, "{}", credential_line(credential_directory));
         }
         if self.setup.data_dir != Path::new(K3sSettings::DATA) {
-            let _ = writeln!(text, "data_dir = {}", toml_string(&self.setup.data_dir));
+            let _ = writeln!(text, "data_dir = {}", path_as_toml(&self.setup.data_dir));
         }
         if lacks_kube_proxy {
             text.push_str("kube_proxy = false\n");
@@ -120,7 +124,7 @@ impl K3sInstallation {
         text
     }
 
-    /// The unit drop-ins that this k3s needs.
+    /// The drop-ins that zeta-bft's own units need for this k3s, each as its path and its text.
     pub fn drop_ins(&self) -> Vec<(PathBuf, String)> {
         self.data_drop_ins().into_iter().chain(self.servers_drop_in()).collect()
     }
@@ -158,7 +162,7 @@ impl K3sInstallation {
 }
 
 /// Whether a worker has been active for long enough to have started kube-proxy, which starts after its kubelet.
-fn has_joined(unit: &UnitStatus, now: Duration) -> bool {
+fn has_worker_joined(unit: &UnitStatus, now: Duration) -> bool {
     unit.active_for(now) >= Some(DEFAULT_GRACE)
 }
 
@@ -184,7 +188,7 @@ mod tests {
             let (name, config) = settings.k3s.first_key_value().unwrap();
             assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
             assert_eq!(settings.policy.subjects[name].exit_zero, ExitZero::Fault);
-            assert_eq!((found.setup.mismatches(config), config.kube_proxy), (vec![], false));
+            assert_eq!((found.setup.describe_mismatches(config), config.kube_proxy), (vec![], false));
             assert_eq!(found.drop_ins().len(), drop_ins);
         }
     }
@@ -194,7 +198,11 @@ mod tests {
         for (state, seconds, expected) in [("activating", 900, false), ("active", 119, false), ("active", 120, true)] {
             let unit =
                 UnitStatus::parse(&format!("ActiveState={state}\nActiveEnterTimestamp=Thu 1970-01-01 00:01:00 UTC"));
-            assert_eq!(has_joined(&unit, Duration::from_secs(60 + seconds)), expected, "{state} for {seconds} s");
+            assert_eq!(
+                has_worker_joined(&unit, Duration::from_secs(60 + seconds)),
+                expected,
+                "{state} for {seconds} s"
+            );
         }
     }
 

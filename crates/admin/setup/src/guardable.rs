@@ -5,12 +5,12 @@
 
 use crate::guard::UNITS as K3S_UNITS;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::tools::{block_on, unit_properties};
+use zeta_bft_cli::tools::{block_on, read_unit_properties};
 use zeta_bft_config::full_unit_name;
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_host::systemd::bus;
 use zeta_bft_host::tools::systemctl::ShownProperties;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,\
     Triggers,WantedBy,RestartPreventExitStatus";
@@ -24,35 +24,42 @@ pub struct GuardableUnit {
     pub is_job: bool,
     pub is_oneshot: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
-    pub hides_its_exit: bool,
+    pub lacks_known_main_process: bool,
     /// The value of `RestartPreventExitStatus=`, if it has one.
-    pub final_exits: Option<String>,
+    pub restart_prevent_exit_status: Option<String>,
 }
 
 /// Looks up the service that the operator typed, and checks that it can be guarded. The name may be an alias, or lack
 /// `.service`.
-pub fn find_service(typed: &str) -> Result<GuardableUnit, Failure> {
-    let name = full_unit_name(typed);
+pub fn find_guardable_service(typed_name: &str) -> Result<GuardableUnit, Failure> {
+    let name = full_unit_name(typed_name);
     if name.contains(['*', '?', '[']) || name.contains("@.") {
         return Err(Failure::new(format!("{name} does not name a single unit"))
             .hint(format!("choose one from `systemctl list-units '{}'`", name.replace("@.", "@*."))));
     }
 
-    let shown = block_on("systemctl", unit_properties(&name, PROPERTIES))?;
-    let unit = shown.get("Id").unwrap_or(&name);
-    if let Some((problem, hint)) = reason_not_to_guard(unit, &shown) {
+    let properties = block_on("systemctl", read_unit_properties(&name, PROPERTIES))?;
+    let unit = properties.get("Id").unwrap_or(&name);
+    if let Some((problem, hint)) = reason_not_to_guard(unit, &properties) {
         return Err(Failure::new(format!("{unit} {problem}")).hint(hint));
     }
 
-    let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
-    let is_job = is_job(&shown, is_repeating_timer);
-    let is_oneshot = shown.get("Type") == Some("oneshot");
-    Ok(GuardableUnit { unit: unit.to_owned(), is_job, is_oneshot, hides_its_exit: hides_its_exit(&shown), final_exits })
+    let final_exits = properties.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
+    let is_job = is_job(&properties, is_repeating_timer);
+    let is_oneshot = properties.get("Type") == Some("oneshot");
+    Ok(GuardableUnit {
+        unit: unit.to_owned(),
+        is_job,
+        is_oneshot,
+        lacks_known_main_process: lacks_known_main_process(&properties),
+        restart_prevent_exit_status: final_exits,
+    })
 }
 
-/// Whether the unit is a job that a timer or a path unit starts, and not a daemon.
-fn is_job(shown: &ShownProperties, timer_repeats: impl Fn(&str) -> bool) -> bool {
-    let get = |name| shown.get(name).unwrap_or_default();
+/// Whether the unit is a job that a timer or a path unit starts, and not a daemon. A oneshot needs only such a trigger.
+/// Any other unit must also not start at boot, and its trigger must fire repeatedly.
+fn is_job(properties: &ShownProperties, timer_repeats: impl Fn(&str) -> bool) -> bool {
+    let get = |name| properties.get(name).unwrap_or_default();
     let mut schedules = get("TriggeredBy").split_whitespace().filter(|trigger| !trigger.ends_with(".socket"));
     if get("Type") == "oneshot" {
         return schedules.next().is_some();
@@ -63,19 +70,19 @@ fn is_job(shown: &ShownProperties, timer_repeats: impl Fn(&str) -> bool) -> bool
 /// Asks systemd whether `timer` fires repeatedly. A timer that cannot be read counts as a one-time timer, so that
 /// `guard` promises no warning about a hang.
 fn is_repeating_timer(timer: &str) -> bool {
-    let read = async { Ok(matches!(bus::timer_repeats(timer).await, Ok(true))) };
+    let read = async { Ok(matches!(bus::read_timer_repeats(timer).await, Ok(true))) };
     block_on("systemd", read).unwrap_or(false)
 }
 
 /// Whether the unit is an active forking daemon whose main process systemd does not know.
-fn hides_its_exit(shown: &ShownProperties) -> bool {
+fn lacks_known_main_process(properties: &ShownProperties) -> bool {
     let signs = [("Type", "forking"), ("ActiveState", "active"), ("MainPID", "0")];
-    signs.into_iter().all(|(name, value)| shown.get(name) == Some(value))
+    signs.into_iter().all(|(name, value)| properties.get(name) == Some(value))
 }
 
 /// Why `unit` should not be guarded, and what to do instead.
-fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static str, String)> {
-    let get = |name| shown.get(name).unwrap_or_default();
+fn reason_not_to_guard(unit: &str, properties: &ShownProperties) -> Option<(&'static str, String)> {
+    let get = |name| properties.get(name).unwrap_or_default();
     let hint_to_guard = |property| {
         let services = get(property).split_whitespace().filter(|other| other.ends_with(".service"));
         let commands: Vec<_> = services.map(|service| format!("`zeta-bft guard {service}`")).collect();
@@ -93,13 +100,13 @@ fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static 
     Some(if get("LoadState") == "not-found" {
         ("does not exist", "find its name with `systemctl list-units --type=service`".to_owned())
     } else if K3S_UNITS.contains(&unit) {
-        ("runs k3s, which has its own checks", platform().guard_k3s_advice().to_owned())
+        ("runs k3s, which has its own checks", current_platform().guard_k3s_advice().to_owned())
     } else if unit.starts_with("zeta-bft-") {
         ("is part of zeta-bft", "`zeta-bft status` already reports on it".to_owned())
     } else if get("LoadState") == "masked" || get("UnitFileState").starts_with("masked") {
         (
             "is masked, so it would not be repaired",
-            platform().unmask_advice(unit, None, &format!("systemctl unmask {unit}")),
+            current_platform().unmask_unit_advice(unit, None, &format!("systemctl unmask {unit}")),
         )
     } else if get("LoadState") != "loaded" {
         ("cannot be loaded", format!("see `systemctl status {unit}`"))
@@ -112,7 +119,7 @@ fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static 
     } else if get("UnitFileState") == "disabled" && !is_triggered {
         (
             "is disabled, so it would not be repaired",
-            platform().enable_advice(unit, &format!("systemctl enable --now {unit}")),
+            current_platform().enable_unit_advice(unit, &format!("systemctl enable --now {unit}")),
         )
     } else if !is_started && !is_triggered {
         ("is not running", format!("run `systemctl start {unit}` first"))

@@ -34,6 +34,7 @@ use zeta_bft_host::users::{Account, Users, WARDEN};
 use zeta_bft_journal::{Journal, JournalDamage, JournalError, Salt};
 use zeta_bft_net::keys::{self, KeyFileError};
 
+/// The result of setting up a node.
 #[derive(Debug)]
 pub struct InitialisedNode {
     pub settings: Settings,
@@ -77,7 +78,8 @@ pub fn is_initialised(paths: &Paths) -> bool {
     paths.roster().exists()
 }
 
-/// Sets up a node or a `--dir` directory. A missing `node.toml` is created with the text `node_toml`.
+/// Sets up a node or a `--dir` directory: creates its directories, keys and journal, and signs its first roster. A
+/// missing `node.toml` is created with the text `node_toml`.
 ///
 /// # Errors
 /// Nothing is written if the configuration is invalid. After any other error the call can be repeated.
@@ -129,7 +131,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, Set
     // Change the owner even if `create` failed, because it still leaves a lock file that the warden must be able to
     // open.
     if let (Some(account), Some(directory)) = (owner, journal_directory.as_deref()) {
-        chown_all(directory, account)?;
+        chown_directory_and_entries(directory, account)?;
     }
     match created {
         Ok(_) => written.push(journal),
@@ -154,7 +156,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, Set
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         // Save a fallback copy of this valid configuration before any daemon runs. An error can be ignored here,
         // because the executor tries again and reports it.
-        let _ = config::fallback::save(paths);
+        let _ = config::fallback::save_last_valid_copy(paths);
     }
     Ok(InitialisedNode { settings, roster, written })
 }
@@ -175,7 +177,7 @@ fn create_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
 }
 
 /// Gives `directory`, and the entries directly in it, to an account. Does not follow symbolic links.
-fn chown_all(directory: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
+fn chown_directory_and_entries(directory: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
     for entry in std::fs::read_dir(directory).map_err(SetupError::io(directory))? {
         let path = entry.map_err(SetupError::io(directory))?.path();
         lchown(&path, Some(uid), Some(gid)).map_err(SetupError::io(&path))?;

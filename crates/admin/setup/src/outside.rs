@@ -22,6 +22,7 @@ pub const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 /// The directory in which `systemctl enable` creates a link for each unit that `zeta-bft.target` wants.
 pub const TARGET_WANTS_DIRECTORY: &str = "/etc/systemd/system/zeta-bft.target.wants";
 
+/// What [`write_polkit_rule`] did.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PolkitRuleFile {
     Written(PathBuf),
@@ -68,11 +69,11 @@ pub fn wanted_units(policy: &Policy) -> Vec<String> {
     shared.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
 }
 
-/// The units that are still enabled although their persona or guard post is no longer configured. `links` are the units
-/// that `zeta-bft.target` wants.
-pub fn stale_units<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
+/// The units that are still enabled although their persona or guard post is no longer configured. `enabled_units` are
+/// the units that `zeta-bft.target` wants.
+pub fn stale_units<'a>(enabled_units: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
     let wanted = wanted_units(policy);
-    let names = links.into_iter().collect::<BTreeSet<_>>();
+    let names = enabled_units.into_iter().collect::<BTreeSet<_>>();
     let personas = names.iter().filter_map(|name| {
         let persona = name.strip_prefix("zeta-bft-agent@")?.strip_suffix(".service")?;
         PersonaId::new(persona).ok()

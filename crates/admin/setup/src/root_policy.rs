@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use zeta_bft_config::{self as config, ConfigError, Settings, fallback};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_host::paths::{Paths, root_policy};
+use zeta_bft_host::paths::{Paths, root_policy_path};
 use zeta_bft_policy::types::SubjectName;
 use zeta_bft_root::policy::{
     self, CompiledPolicy, PolicyStore, RootLadderStep, RootPolicy, RootSubjectKind, Runbook, Subject,
@@ -32,10 +32,13 @@ fn compile(paths: &Paths) -> CompiledPolicy {
 /// Builds the root services' policy from the node's settings, including the runbooks.
 pub fn from_settings(settings: &Settings) -> RootPolicy {
     let runbooks = settings.runbooks.iter().map(root_runbook).collect();
-    RootPolicy { runbooks, ..from_policy(&settings.policy, |subject| settings.grounds(subject).k3s.to_owned()) }
+    RootPolicy {
+        runbooks,
+        ..from_policy(&settings.policy, |subject| settings.allowed_directories(subject).k3s.to_owned())
+    }
 }
 
-/// The systemd units that run the runbooks' commands, each with its subject.
+/// The systemd units that run the runbooks' commands, each as its subject and the unit's name.
 pub fn runbook_units(settings: &Settings) -> Vec<(SubjectName, String)> {
     let runbooks = settings.runbooks.iter().map(root_runbook);
     runbooks.flat_map(|runbook| runbook.unit_names().map(|unit| (runbook.subject.clone(), unit))).collect()
@@ -88,5 +91,5 @@ pub fn save(paths: &Paths) -> io::Result<()> {
     if !paths.roster().exists() || fallback::is_copy_outdated(paths) {
         return Ok(());
     }
-    fallback::write_atomically(&root_policy(paths), &serde_json::to_vec(&compiled)?, 0o600)
+    fallback::write_atomically(&root_policy_path(paths), &serde_json::to_vec(&compiled)?, 0o600)
 }

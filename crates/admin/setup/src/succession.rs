@@ -19,17 +19,17 @@ use zeta_bft_net::keys::{self, KeyFileError};
 
 /// A change from one roster to the next.
 #[derive(Debug)]
-pub struct Succession {
+pub struct RosterSuccession {
     pub before: Arc<Roster>,
     /// The file in which the previous roster is kept.
     pub kept: PathBuf,
     pub after: Arc<Roster>,
 }
 
-impl Succession {
+impl RosterSuccession {
     /// The differences between the old and the new roster, one sentence each.
     pub fn differences(&self) -> Vec<String> {
-        differences(&self.before, &self.after)
+        describe_roster_changes(&self.before, &self.after)
     }
 }
 
@@ -58,14 +58,14 @@ pub fn sign_next(
     settings: &Settings,
     operator: &SigningKey,
     operator_is_new: bool,
-) -> Result<Succession, SuccessionError> {
+) -> Result<RosterSuccession, SuccessionError> {
     let paths = &settings.paths;
     let current = roster::read_envelope(&paths.roster())?;
     let before = roster::verify_envelope(&current, &Proto)?;
-    let named = before.statement().operator;
-    let held = operator.public();
-    if named != held && !operator_is_new {
-        return Err(SuccessionError::NotTheOperator { named, held });
+    let key_in_roster = before.statement().operator;
+    let given_key = operator.public();
+    if key_in_roster != given_key && !operator_is_new {
+        return Err(SuccessionError::NotTheOperator { named: key_in_roster, held: given_key });
     }
     roster::check_cluster_and_node(&before, settings)?;
 
@@ -73,17 +73,17 @@ pub fn sign_next(
     let keys = RosterKeys {
         operator,
         warden: keys::load(&paths.warden_key())?.public(),
-        personas: personas
+        personas
             .map(|persona| Ok((persona.clone(), keys::load(&paths.persona_key(persona))?.public())))
             .collect::<Result<_, KeyFileError>>()?,
     };
     let next = roster::sign(settings, before.epoch().saturating_add(1), before.digest(), &keys, &Proto)?;
     let after = roster::verify_envelope(&next, &Proto)?;
-    if differences(&before, &after).is_empty() {
+    if describe_roster_changes(&before, &after).is_empty() {
         return Err(SuccessionError::Nothing);
     }
 
-    let kept = paths.roster_of(before.epoch());
+    let archive_path = paths.roster_of(before.epoch());
     let io = |path: PathBuf| move |source| SuccessionError::Io { path, source };
     // Save the metrics port offsets before replacing the roster. Without the offsets file, ports are derived from the
     // roster in force, so a new roster could change them.
@@ -92,13 +92,13 @@ pub fn sign_next(
     offsets.and_then(|offsets| ports::save_offsets(paths, &offsets)).map_err(io(ports::offsets_file(paths)))?;
 
     // Archive the current roster. It is safe to overwrite a copy that an interrupted attempt left.
-    files::replace(&kept, &encode_envelope(&current), 0o644).map_err(io(kept.clone()))?;
+    files::replace(&archive_path, &encode_envelope(&current), 0o644).map_err(io(archive_path.clone()))?;
     files::replace(&paths.roster(), &encode_envelope(&next), 0o644).map_err(io(paths.roster()))?;
-    Ok(Succession { before, kept, after })
+    Ok(RosterSuccession { before, kept: archive_path, after })
 }
 
 /// Describes how the roster `after` differs from `before`, in one sentence for each difference.
-pub fn differences(before: &Roster, after: &Roster) -> Vec<String> {
+pub fn describe_roster_changes(before: &Roster, after: &Roster) -> Vec<String> {
     let mut found = Vec::new();
     for member in after.members() {
         match before.member(&member.persona) {

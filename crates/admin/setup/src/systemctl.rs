@@ -4,7 +4,7 @@ pub use zeta_bft_cli::tools::{CommandError, run_tool_blocking};
 
 use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::ServiceDefinition;
-use zeta_bft_cli::tools::{block_on, unit_properties};
+use zeta_bft_cli::tools::{block_on, read_unit_properties};
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::tools::systemctl::ShownProperties;
@@ -13,11 +13,11 @@ const PROPERTIES: &str = "LoadState,ActiveState,UnitFileState,FreezerState,MainP
                           DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic,ActiveEnterTimestamp";
 
 /// Whether systemd is the service manager (`sd_booted(3)`).
-pub fn is_booted() -> bool {
+pub fn is_systemd_running() -> bool {
     std::path::Path::new(super::outside::SYSTEMD_RUNTIME_DIRECTORY).is_dir()
 }
 
-/// Runs `systemctl` without letting it ask for a password.
+/// Runs `systemctl` without letting it ask for a password, and returns its output.
 pub fn run(args: &[&str]) -> Result<String, CommandError> {
     run_tool_blocking("systemctl", &[args, &["--no-ask-password"]].concat())
 }
@@ -28,7 +28,7 @@ pub struct UnitStatus(ShownProperties);
 
 impl UnitStatus {
     pub fn read(unit: &str) -> Result<Self, CommandError> {
-        block_on("systemctl", unit_properties(unit, PROPERTIES)).map(Self)
+        block_on("systemctl", read_unit_properties(unit, PROPERTIES)).map(Self)
     }
 
     #[cfg(test)]
@@ -58,7 +58,7 @@ impl UnitStatus {
     }
 
     /// Whether the unit has a pending job, or is starting or stopping.
-    pub fn is_changing(&self) -> bool {
+    pub fn is_starting_or_stopping(&self) -> bool {
         !matches!(self.property("Job"), "" | "0")
             || matches!(self.property("ActiveState"), "activating" | "deactivating")
     }
@@ -73,6 +73,7 @@ impl UnitStatus {
         Timestamp::from_nanos(micros.saturating_mul(1000))
     }
 
+    /// Whether the main process last ended with this exit status.
     pub fn exited_with(&self, status: u8) -> bool {
         self.property("ExecMainStatus").parse() == Ok(status)
     }
@@ -81,13 +82,14 @@ impl UnitStatus {
         self.property("ActiveState") == "failed"
     }
 
+    /// Whether the cgroup freezer holds the unit (`systemctl freeze`), or is freezing or thawing it.
     pub fn is_frozen(&self) -> bool {
         !matches!(self.property("FreezerState"), "" | "running")
     }
 
     /// Whether `ExecStart=` names the wrapper of `persona`.
-    pub fn starts_wrapper(&self, persona: &str) -> bool {
-        ServiceDefinition::from_exec_start(self.property("ExecStart")).names_wrapper(persona)
+    pub fn exec_start_names_wrapper(&self, persona: &str) -> bool {
+        ServiceDefinition::from_exec_start(self.property("ExecStart")).starts_wrapper_for(persona)
     }
 
     /// How long the unit has been active at the Unix time `now`; `None` if it is not active.

@@ -4,7 +4,7 @@
 //! docs/protocol.md) or another action holds the lock. For a HANG the process gets SIGKILL at once, because a hung
 //! process would use up the whole stop timeout.
 
-use super::pid1::{CommandOutcome, SupervisorError, UnitName, UnitSupervisor};
+use super::pid1::{CommandOutcome, StopMode, SupervisorError, UnitName, UnitSupervisor};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub enum ActError {
 }
 
 /// An error and its causes in one line.
-pub(super) fn describe_error(error: &ActError) -> String {
+pub(super) fn describe_error_chain(error: &ActError) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
@@ -44,36 +44,40 @@ pub(super) fn describe_error(error: &ActError) -> String {
 ///
 /// # Errors
 /// Nothing has been changed if the request is invalid, the unit has restarted, or another action is in progress.
-pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &SerialisedPermit) -> Result<String, ActError> {
-    let unit = UnitName::Subject(protocol::parse_subject(&order.subject)?);
-    let hangs = order.class()? == FaultClass::Hang;
-    let incarnation = order.incarnation()?;
-    let claim = supervisor.claim(unit, incarnation)?;
+pub async fn run_action(
+    supervisor: &UnitSupervisor,
+    dir: &Path,
+    permit: &SerialisedPermit,
+) -> Result<String, ActError> {
+    let unit = UnitName::Subject(protocol::parse_subject(&permit.subject)?);
+    let stop_mode = if permit.class()? == FaultClass::Hang { StopMode::Kill } else { StopMode::Graceful };
+    let incarnation = permit.incarnation()?;
+    let claim = supervisor.claim_unit(unit, incarnation)?;
 
-    tracing::info!(unit = %claim.unit, action = ?order.action, class = order.class, "acting");
-    match &order.action {
-        SerialisedAction::Restart | SerialisedAction::ResetFailed => supervisor.restart(&claim, hangs).await?,
-        SerialisedAction::Stop => supervisor.stop(&claim, hangs).await?,
+    tracing::info!(unit = %claim.unit, action = ?permit.action, class = permit.class, "acting");
+    match &permit.action {
+        SerialisedAction::Restart | SerialisedAction::ResetFailed => supervisor.restart(&claim, stop_mode).await?,
+        SerialisedAction::Stop => supervisor.stop(&claim, stop_mode).await?,
         SerialisedAction::Run { argv, limit_ms } => {
             let limit = Duration::from_millis(*limit_ms);
             let action = EncodedAction::Run { argv: argv.clone(), limit }.into();
             // No user switch is needed: `up` and its personas run as the same user.
             let command = match PersonaStep::from_action(&action) {
-                Some(step) => rung::persona::build_command(step, &order.subject, supervisor.program(), Some(dir)),
+                Some(step) => rung::persona::build_command(step, &permit.subject, supervisor.program(), Some(dir)),
                 None => rung::plain_command(argv)?,
             };
             let printed = run_command(supervisor, &command, limit).await?;
 
             // Do not restart the unit if it has already restarted automatically while the command ran.
             let is_same_run = supervisor.state(&claim.unit).is_some_and(|state| state.incarnation == incarnation);
-            if is_same_run && ActionKind::Run.starts_anew(order.class()?) {
-                supervisor.restart(&claim, false).await?;
+            if is_same_run && ActionKind::Run.starts_anew(permit.class()?) {
+                supervisor.restart(&claim, StopMode::Graceful).await?;
             }
             return Ok(printed);
         }
         SerialisedAction::MoveAside { path } => {
             let moved = put_file_aside(dir, Path::new(path), rung::move_file).await?;
-            supervisor.restart(&claim, hangs).await?;
+            supervisor.restart(&claim, stop_mode).await?;
             return Ok(moved);
         }
         SerialisedAction::CopyAside { path } => return put_file_aside(dir, Path::new(path), rung::copy_file).await,
@@ -83,7 +87,7 @@ pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &Seriali
 }
 
 /// Moves or copies a file aside on a blocking thread, so that a large file does not stall the supervisor.
-async fn put_file_aside(dir: &Path, path: &Path, put: rung::MoveOrCopy) -> Result<String, ActError> {
+async fn put_file_aside(dir: &Path, path: &Path, move_or_copy: rung::MoveOrCopy) -> Result<String, ActError> {
     let dir = dir.to_owned();
     let file = path.to_owned();
     let joined = tokio::task::spawn_blocking(move || {
@@ -93,7 +97,7 @@ async fn put_file_aside(dir: &Path, path: &Path, put: rung::MoveOrCopy) -> Resul
             Ok(relative) => real_dir.join(relative),
             Err(_) => file.clone(),
         };
-        AsideTarget::open(&[real_dir], &file)?.put(put)
+        AsideTarget::open(&[real_dir], &file)?.put(move_or_copy)
     })
     .await;
 
@@ -103,7 +107,8 @@ async fn put_file_aside(dir: &Path, path: &Path, put: rung::MoveOrCopy) -> Resul
     }
 }
 
-/// Runs a command until it exits or times out, then kills every process that the command left behind.
+/// Runs a command until it exits or times out, then kills every process that the command left behind. Returns the end
+/// of its output.
 pub(super) async fn run_command(
     supervisor: &UnitSupervisor,
     command: &Command,
@@ -111,15 +116,15 @@ pub(super) async fn run_command(
 ) -> Result<String, ActError> {
     let (reader, writer) = std::io::pipe().map_err(SupervisorError::kernel("cannot create the output pipe"))?;
     let stderr = writer.try_clone().map_err(SupervisorError::kernel("cannot create the output pipe"))?;
-    let started = supervisor.start_command(command, [writer.into(), stderr.into()])?;
+    let started = supervisor.start_command(command, writer.into(), stderr.into())?;
     let output = OutputTail::collect(reader).map_err(SupervisorError::kernel("cannot read the output pipe"))?;
 
-    let ended = started.wait(limit).await;
+    let outcome = started.wait(limit).await;
     supervisor.kill_orphans().await?;
     let output = output.finish().await;
 
     let program = command.get_program().to_string_lossy().into_owned();
-    match ended {
+    match outcome {
         CommandOutcome::Succeeded => Ok(output),
         CommandOutcome::Failed { how } => Err(RungError::Failed { program, how, output }.into()),
         CommandOutcome::TimedOut => Err(RungError::OverTime { program, limit, output }.into()),
@@ -136,7 +141,7 @@ pub fn start_page_command(
 ) -> Result<(), ActError> {
     let command = page.command(settings).ok_or(RungError::NoCommand)?;
     let program = command.get_program().to_string_lossy().into_owned();
-    let started = supervisor.start_command(&command, [Stdio::null(), Stdio::inherit()])?;
+    let started = supervisor.start_command(&command, Stdio::null(), Stdio::inherit())?;
 
     let supervisor = supervisor.clone();
     let limit = settings.limit;

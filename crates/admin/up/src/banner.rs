@@ -60,6 +60,7 @@ fn ready_line(directory: &LockedDirectory, dir: &Path, view: Option<&QuorumView>
 
 /// Describes the personas' commands, and whether they use the operator's credentials.
 fn describe_ticks(settings: &Settings, asked_for_clis: bool) -> String {
+    // The personas whose command is the default one, with or without `--vendor-clis`.
     let with_default_command = |vendor_clis| -> Vec<&str> {
         let Ok(defaults) = config::parse(&default_up_toml(vendor_clis), "default", &settings.paths) else {
             return Vec::new();

@@ -10,7 +10,7 @@ use zeta_bft_paging::notice::Notice;
 
 /// A fallback timeout for `zeta-bft page`, like that of the systemd page unit. Normally `zeta-bft page` enforces the
 /// configured limit itself.
-const DELIVERY_LIMIT: Duration = Duration::from_secs(65 * 60);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(65 * 60);
 
 /// Delivers a page or resolved notice by running `zeta-bft page`, then kills any processes that it left behind. If
 /// delivery fails, that command prints the reason.
@@ -20,19 +20,19 @@ pub(super) async fn deliver(supervisor: &UnitSupervisor, dir: &Path, notice: &No
     let (reader, writer) = std::io::pipe().map_err(|error| format!("cannot create a pipe: {error}"))?;
     let output = OutputTail::collect(reader).map_err(|error| format!("cannot read a pipe: {error}"))?;
 
-    let started = supervisor.start_command(&command, [writer.into(), Stdio::inherit()]);
-    let ended = started.map_err(|error| error.to_string())?.wait(DELIVERY_LIMIT).await;
+    let started = supervisor.start_command(&command, writer.into(), Stdio::inherit());
+    let outcome = started.map_err(|error| error.to_string())?.wait(DELIVERY_TIMEOUT).await;
     if let Err(error) = supervisor.kill_orphans().await {
         tracing::error!(error = %error, "cannot kill the page command's remaining processes");
     }
 
     let printed = output.finish().await;
-    match ended {
-        CommandOutcome::Succeeded => Ok(()),
-        _ if !printed.trim().is_empty() => Err(printed.trim().to_owned()),
-        CommandOutcome::Failed { how } => Err(format!("`zeta-bft page` failed: {how}")),
+    let generic_reason = match outcome {
+        CommandOutcome::Succeeded => return Ok(()),
+        CommandOutcome::Failed { how } => format!("`zeta-bft page` failed: {how}"),
         CommandOutcome::TimedOut | CommandOutcome::Interrupted => {
-            Err("`zeta-bft page` was stopped before it finished".to_owned())
+            "`zeta-bft page` was stopped before it finished".to_owned()
         }
-    }
+    };
+    Err(if printed.trim().is_empty() { generic_reason } else { printed.trim().to_owned() })
 }

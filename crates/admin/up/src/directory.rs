@@ -45,8 +45,8 @@ pub struct LockedDirectory {
 
 /// The file in `conf.d` that holds this run's `--config` or `--vendor-clis` settings. Each run rewrites or removes it.
 /// The first run stores those settings in node.toml instead.
-pub const RUN_OVERRIDE: &str = "80-up.toml";
-const DRILL_OVERRIDE: &str = "90-drill.toml";
+pub const RUN_OVERRIDE_FILE: &str = "80-up.toml";
+const DRILL_OVERRIDE_FILE: &str = "90-drill.toml";
 const DRILL_OVERRIDE_TEXT: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
                      [policy.drill]\nenabled = true\n";
 /// The files that a daemon publishes beside its socket. They are stale once the daemon has exited.
@@ -62,7 +62,7 @@ const RUNTIME_FILES: [&str; 9] = [
     "disk-growth.json",
 ];
 /// How long the daemons of a killed `up` may take to exit.
-const EXIT_LIMIT: Duration = Duration::from_secs(8);
+const OLD_DAEMON_EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Locks the state directory, initialises it if necessary, and applies this run's options.
 pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<LockedDirectory, UpError> {
@@ -75,29 +75,29 @@ pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<Lock
     let lock = take_lock(&paths.state().join("up.lock"))?;
 
     let first_run = !setup::is_initialised(paths);
-    let given = options.config.as_deref().map(config::files::read_argument).transpose()?;
+    let config_file = options.config.as_deref().map(config::files::read_argument).transpose()?;
     let conf_d = paths.conf_d();
     DirBuilder::new().recursive(true).mode(0o700).create(&conf_d).map_err(UpError::io(&conf_d))?;
-    write_or_remove(&conf_d.join(DRILL_OVERRIDE), options.drill.then_some(DRILL_OVERRIDE_TEXT))?;
+    write_or_remove(&conf_d.join(DRILL_OVERRIDE_FILE), options.drill.then_some(DRILL_OVERRIDE_TEXT))?;
 
     if first_run {
-        write_or_remove(&conf_d.join(RUN_OVERRIDE), None)?;
-        if let Some(file) = &given {
+        write_or_remove(&conf_d.join(RUN_OVERRIDE_FILE), None)?;
+        if let Some(file) = &config_file {
             // Parse the file here, so that errors name the operator's file rather than node.toml.
             config::parse(&file.text, &file.name, paths)?;
         }
-        let node_toml = match given {
+        let node_toml = match config_file {
             Some(file) => file.text,
             None => config::up_toml(|cli| options.vendor_clis && is_installed(cli)),
         };
         setup::initialise(paths, &node_toml)?;
     } else {
         let commands = options.vendor_clis.then(|| vendor_clis_override(&config::up_toml(is_installed)));
-        let run_override = match given {
+        let run_override = match config_file {
             Some(file) => Some(file.text),
             None => commands,
         };
-        write_or_remove(&conf_d.join(RUN_OVERRIDE), run_override.as_deref())?;
+        write_or_remove(&conf_d.join(RUN_OVERRIDE_FILE), run_override.as_deref())?;
     }
 
     let settings = config::load(paths)?;
@@ -120,13 +120,14 @@ pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<Lock
 
 impl LockedDirectory {
     /// Removes the sockets and the daemons' other runtime files.
-    pub fn clear(&self) {
+    pub fn remove_runtime_files(&self) {
         for path in list_runtime_files(&self.paths).unwrap_or_default() {
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
+/// Creates and locks the file at `path`. Fails at once if another `up` holds the lock.
 fn take_lock(path: &Path) -> Result<FileLock, UpError> {
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(UpError::io(path))?;
@@ -157,6 +158,7 @@ fn vendor_clis_override(node_toml: &str) -> String {
     format!("# Written by `zeta-bft up --vendor-clis`, for one run.\n{kept}")
 }
 
+/// Fails if the path of an agent's or the operator's socket is too long for a Unix socket.
 fn check_socket_lengths(paths: &Paths, settings: &Settings) -> Result<(), UpError> {
     let sockets = settings.personas.keys().map(|persona| paths.agent_socket(persona)).chain([paths.operator_socket()]);
     match sockets.max_by_key(|path| path.as_os_str().len()) {
@@ -203,7 +205,7 @@ fn is_published_file(path: &Path) -> bool {
 /// Waits for the daemons of a killed `up` to exit, then removes their sockets and runtime files.
 async fn clear_leftovers(paths: &Paths) -> Result<(), UpError> {
     let found = list_runtime_files(paths).map_err(UpError::io(paths.run()))?;
-    let deadline = clock::deadline(EXIT_LIMIT);
+    let deadline = clock::deadline(OLD_DAEMON_EXIT_TIMEOUT);
     for path in found {
         while is_socket(&path) && std::os::unix::net::UnixStream::connect(&path).is_ok() {
             if clock::is_past(deadline) {

@@ -14,7 +14,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::JitteredBackoff;
-use zeta_bft_net::grpc::inspector::connect_inspector;
+use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::grpc::older_peers::ResponseStream;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
@@ -24,7 +24,7 @@ use zeta_bft_status::runbooks::{self, progress};
 use zeta_bft_status::wording;
 
 /// The tracing target of the event lines.
-pub const TARGET: &str = module_path!();
+pub const LOG_TARGET: &str = module_path!();
 
 /// Logs events until the future is dropped.
 pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> Infallible {
@@ -34,6 +34,7 @@ pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> In
     }
 }
 
+/// Logs each exit and automatic restart of a unit's process, until the supervisor begins to stop.
 async fn log_process_events(supervisor: &UnitSupervisor) -> Infallible {
     let (_, mut changes) = supervisor.watch();
     let mut pids = BTreeMap::new();
@@ -63,7 +64,7 @@ fn process_event_line(unit: &UnitName, previous_pid: Option<u32>, state: &UnitSt
 
 /// Follows the warden's status views and logs what changes between them. Reconnects whenever the stream ends.
 async fn log_view_changes(paths: &Paths) -> Infallible {
-    let mut reported = EventTracker::starting_at(clock::unix_ms());
+    let mut tracker = EventTracker::starting_at(clock::unix_ms());
     let mut backoff = JitteredBackoff::new();
     loop {
         // Retry silently while the warden is starting or restarting, because `log_process_events` already logs the
@@ -72,14 +73,14 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
             while let Ok(Some(view)) = views.message().await {
                 backoff.reset();
                 let NodeOverview { view, results, .. } = NodeOverview::decode(view);
-                if results.newest_runbook_receipt > reported.runbooks_until {
-                    reported.update_runbooks(paths, results.newest_runbook_receipt).await;
+                if results.newest_runbook_receipt > tracker.last_runbook_seq {
+                    tracker.queue_runbook_lines(paths, results.newest_runbook_receipt).await;
                 }
                 if view.subjects.iter().any(|subject| subject.held_by.is_some()) {
                     let all = zeta_bft_published::runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
-                    reported.with_runbooks = all.map(|status| status.runbook.subject.to_string()).collect();
+                    tracker.subjects_with_runbooks = all.map(|status| status.runbook.subject.to_string()).collect();
                 }
-                reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));
+                tracker.take_change_lines(&view).iter().for_each(|line| tracing::info!("{line}"));
             }
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -87,14 +88,14 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
 }
 
 async fn subscribe_to_views(paths: &Paths) -> Option<ResponseStream<QuorumView>> {
-    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
+    let mut warden = connect_inspect_service(&paths.inspect_socket()).await?;
     let views = warden.watch(NodeOverview::grpc_request(QuorumRequest::default())).await.ok()?;
     Some(ResponseStream::new(views))
 }
 
 /// A part of the node's status whose changes `up` logs.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum StatusTopic {
     Quorum,
     Health(String),
     Repair(String),
@@ -108,33 +109,33 @@ enum Topic {
 #[derive(Debug, Default)]
 struct EventTracker {
     /// Repairs before this time belong to a previous run of `up`.
-    since_ms: u64,
+    run_started_ms: u64,
     /// The journal sequence number up to which runbook events have already been logged.
-    runbooks_until: u64,
+    last_runbook_seq: u64,
     /// The subjects that have a runbook.
-    with_runbooks: Vec<String>,
+    subjects_with_runbooks: Vec<String>,
     had_quorum: bool,
     /// The last reported state of each topic that is not in its normal state.
-    states: BTreeMap<Topic, String>,
+    states: BTreeMap<StatusTopic, String>,
     /// The lines that are still to be logged.
-    lines: Vec<String>,
+    pending_lines: Vec<String>,
 }
 
 impl EventTracker {
     fn starting_at(since_ms: u64) -> Self {
-        Self { since_ms, ..Self::default() }
+        Self { run_started_ms: since_ms, ..Self::default() }
     }
 
-    /// The log lines for the changes since the previous view.
-    fn update(&mut self, view: &QuorumView) -> Vec<String> {
+    /// Compares `view` with the states already logged. Returns a line for each change, after any lines already queued.
+    fn take_change_lines(&mut self, view: &QuorumView) -> Vec<String> {
         let live = view.vendors_live;
         let needed = view.threshold;
         if live >= needed {
             self.had_quorum = true;
-            self.return_to_normal(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
+            self.return_to_normal(&StatusTopic::Quorum, format!("quorum restored: {live} vendors can vote"));
         } else if self.had_quorum {
             self.enter_state(
-                Topic::Quorum,
+                StatusTopic::Quorum,
                 "",
                 format!("quorum lost: {live} of {needed} required vendors can vote; nothing is repaired"),
             );
@@ -142,7 +143,7 @@ impl EventTracker {
 
         for persona in &view.personas {
             let name = &persona.persona;
-            let topic = Topic::Quarantine(persona.persona.clone());
+            let topic = StatusTopic::Quarantine(persona.persona.clone());
             if persona.quarantined {
                 self.enter_state(
                     topic,
@@ -161,33 +162,33 @@ impl EventTracker {
             self.update_health(view, subject);
             self.update_pause(view, subject);
         }
-        std::mem::take(&mut self.lines)
+        std::mem::take(&mut self.pending_lines)
     }
 
-    /// Fetches the warden's history and queues a log line for each new runbook event. `newest` is the journal position
-    /// of the latest such event. `None` if the query fails; it is retried when the next view arrives.
-    async fn update_runbooks(&mut self, paths: &Paths, newest: u64) -> Option<()> {
-        let mut warden = connect_inspector(&paths.inspect_socket()).await?;
+    /// Fetches the warden's history and queues a log line for each new runbook event. `newest_seq` is the journal
+    /// position of the latest such event. `None` if the query fails; it is retried when the next view arrives.
+    async fn queue_runbook_lines(&mut self, paths: &Paths, newest_seq: u64) -> Option<()> {
+        let mut warden = connect_inspect_service(&paths.inspect_socket()).await?;
         let mut entries = warden.history(HistoryRequest::default()).await.ok()?.into_inner();
         while let Some(entry) = entries.message().await.ok()? {
-            if entry.seq > self.runbooks_until
+            if entry.seq > self.last_runbook_seq
                 && let Some(record) = RunbookRecord::from_history_entry(&entry)
-                && record.receipt.wall_ms >= self.since_ms
+                && record.receipt.wall_ms >= self.run_started_ms
                 && record.event != RunbookEventKind::Checkpoint
             {
-                self.lines.push(record.line());
-                self.lines.extend(record.detail_lines().iter().map(|detail| format!("  {detail}")));
-                self.runbooks_until = entry.seq;
+                self.pending_lines.push(record.line());
+                self.pending_lines.extend(record.detail_lines().iter().map(|detail| format!("  {detail}")));
+                self.last_runbook_seq = entry.seq;
             }
         }
-        self.runbooks_until = self.runbooks_until.max(newest);
+        self.last_runbook_seq = self.last_runbook_seq.max(newest_seq);
         Some(())
     }
 
     /// Queues a line if a hold on `subject` has begun, changed or ended. `None` stands for the hold on all subjects.
     fn update_hold(&mut self, view: &QuorumView, subject: Option<&str>) {
         let name = subject.unwrap_or("all subjects");
-        let topic = Topic::Hold(subject.map(str::to_owned));
+        let topic = StatusTopic::Hold(subject.map(str::to_owned));
         match view.holds.iter().find(|hold| hold.subject.as_deref() == subject) {
             Some(hold) => {
                 let until = hold.until.as_deref().unwrap_or("released");
@@ -210,56 +211,58 @@ impl EventTracker {
             return;
         };
         let at = last.at.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
-        if at.is_some_and(|at| at >= self.since_ms) {
+        if at.is_some_and(|at| at >= self.run_started_ms) {
             let name = &subject.name;
             let outcome = wording::outcome_text(&last.outcome);
             let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
-            self.enter_state(Topic::Repair(name.clone()), &last.certificate, line);
+            self.enter_state(StatusTopic::Repair(name.clone()), &last.certificate, line);
         }
     }
 
     /// Queues a line if the subject's health has changed.
     fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
-        let found = health::assess(view, subject);
-        let topic = Topic::Health(name.clone());
-        match found.health {
+        let assessment = health::assess(view, subject);
+        let topic = StatusTopic::Health(name.clone());
+        match assessment.health {
             // Health is briefly unknown after every start, so do not report it.
             Health::Unknown => {}
             Health::Ok => self.return_to_normal(&topic, format!("{name}: healthy again")),
-            health => self.enter_state(topic, health.as_str(), wording::health_headline(subject, found)),
+            health => self.enter_state(topic, health.as_str(), wording::health_headline(subject, assessment)),
         }
     }
 
     /// Queues a line if the subject has run out of repairs, or if its repairs have resumed.
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
-        let topic = Topic::Pause(subject.name.clone());
-        match (&subject.held_by, wording::repair_text(subject, view.threshold as usize, false, None)) {
-            (Some(cause @ Known(HeldBy::Ladder)), _) if self.with_runbooks.contains(name) => {
+        let topic = StatusTopic::Pause(subject.name.clone());
+        let observing = false;
+        match (&subject.held_by, wording::repair_text(subject, view.threshold as usize, observing, None)) {
+            (Some(cause @ Known(HeldBy::Ladder)), _) if self.subjects_with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
                 self.enter_state(topic, cause, line);
             }
             (Some(cause), Some(text)) if subject.is_out_of_repairs() => {
                 self.enter_state(topic, cause, format!("{name}: {text}"))
             }
-            (None, _) if progress::is_under_way(subject) => drop(self.states.remove(&topic)),
+            // A runbook is at work, so forget the pause without saying that repairs have resumed.
+            (None, _) if progress::is_runbook_under_way(subject) => drop(self.states.remove(&topic)),
             (None, _) => self.return_to_normal(&topic, format!("{name}: repairs resumed")),
             _ => {}
         }
     }
 
-    /// Reports `line` unless the topic is already in `state`.
-    fn enter_state(&mut self, topic: Topic, state: &str, line: String) {
+    /// Records that `topic` is in `state`. Queues `line` unless it already was.
+    fn enter_state(&mut self, topic: StatusTopic, state: &str, line: String) {
         if self.states.insert(topic, state.to_owned()).as_deref() != Some(state) {
-            self.lines.push(line);
+            self.pending_lines.push(line);
         }
     }
 
-    /// Marks `topic` as back to normal. Reports `line` unless the topic was already normal.
-    fn return_to_normal(&mut self, topic: &Topic, line: String) {
+    /// Marks `topic` as back to normal. Queues `line` unless the topic was already normal.
+    fn return_to_normal(&mut self, topic: &StatusTopic, line: String) {
         if self.states.remove(topic).is_some() {
-            self.lines.push(line);
+            self.pending_lines.push(line);
         }
     }
 }
@@ -272,7 +275,8 @@ mod tests {
     #[test]
     fn a_quorum_is_reported_lost_only_after_it_has_formed_and_only_once() {
         let mut reported = EventTracker::starting_at(0);
-        let mut live = |vendors_live| reported.update(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
+        let mut live =
+            |vendors_live| reported.take_change_lines(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
         assert!(live(0).is_empty() && live(3).is_empty());
         assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors can vote; nothing is repaired"]);
         assert!(live(0).is_empty());
@@ -288,7 +292,7 @@ mod tests {
             let episode = "1.2".into();
             let last = ActionView { action, outcome, episode, at: at.into(), certificate: at.into(), rung: 0 };
             let lior = SubjectView { name: "lior".into(), last_action: Some(last), ..Default::default() };
-            reported.update(&QuorumView { subjects: vec![lior], ..Default::default() })
+            reported.take_change_lines(&QuorumView { subjects: vec![lior], ..Default::default() })
         };
         assert!(repaired("1970-01-01T00:00:04Z").is_empty());
         assert_eq!(repaired("1970-01-01T00:00:06Z"), ["lior: repair: restart, ran (episode 1.2)"]);

@@ -40,7 +40,7 @@ use zeta_bft_status::OverallStatus;
 
 /// How long to wait for a healthy committee before printing the banner anyway.
 const READY_LIMIT: Duration = Duration::from_secs(15);
-const READY_POLL: Duration = Duration::from_millis(100);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpError {
@@ -87,12 +87,12 @@ pub enum Verbosity {
 
 /// Runs the committee until it is asked to stop or fails during start-up. No child outlives the call.
 ///
-/// `dir` is the absolute state directory. `say` gets each line that is meant for the operator.
+/// `dir` is the absolute state directory. `print_line` gets each line that is meant for the operator.
 pub async fn run(
     directory: LockedDirectory,
     dir: &Path,
     verbosity: Verbosity,
-    say: impl Fn(&str),
+    print_line: impl Fn(&str),
 ) -> Result<(), UpError> {
     let stop = StopSignals::install()?;
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
@@ -101,27 +101,27 @@ pub async fn run(
     let socket = directory.paths.pid1_socket();
     let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
     let page = directory.settings.page.command.clone();
-    let served = server::ServerState { pid1: supervisor.clone(), dir: dir.to_owned(), page };
-    let server = tokio::spawn(server::serve(listener, served));
+    let server_state = server::ServerState { pid1: supervisor.clone(), dir: dir.to_owned(), page };
+    let server = tokio::spawn(server::serve(listener, server_state));
 
     let socket = control::socket_path(&directory.paths);
     let control = server::bind(&socket).map_err(UpError::io(&socket))?;
-    let configured = || Ok(unit_specs(&config::load(&directory.paths)?, &program, dir, verbosity));
-    let control = control::serve(control, &supervisor, configured);
+    let load_unit_specs = || Ok(unit_specs(&config::load(&directory.paths)?, &program, dir, verbosity));
+    let control = control::serve(control, &supervisor, load_unit_specs);
 
     let units = unit_specs(&directory.settings, &program, dir, verbosity);
     let result = tokio::select! {
         // Poll the event reporter first, so that it subscribes before any unit starts.
         biased;
         never = events::log_events(&supervisor, &directory.paths), if verbosity == Verbosity::Events => match never {},
-        result = run_committee(&supervisor, units, &directory, dir, stop, say) => result,
+        result = run_committee(&supervisor, units, &directory, dir, stop, print_line) => result,
         never = control => match never {},
         never = warden_watch::run(&supervisor, &directory.settings, dir) => match never {},
     };
 
     let drained = supervisor.drain().await;
     server.abort();
-    directory.clear();
+    directory.remove_runtime_files();
     result.and(drained.map_err(UpError::from))
 }
 
@@ -132,7 +132,7 @@ async fn run_committee(
     directory: &LockedDirectory,
     dir: &Path,
     mut stop: StopSignals,
-    say: impl Fn(&str),
+    print_line: impl Fn(&str),
 ) -> Result<(), UpError> {
     let (_, mut changes) = supervisor.watch();
     for (unit, spec) in units {
@@ -145,10 +145,10 @@ async fn run_committee(
         error = wait_for_failure(&mut changes) => return Err(error),
         () = stop.wait() => return Ok(()),
     };
-    banner::lines(directory, dir, view.as_ref()).iter().for_each(|line| say(line));
+    banner::lines(directory, dir, view.as_ref()).iter().for_each(|line| print_line(line));
 
     stop.wait().await;
-    say("stopping");
+    print_line("stopping");
     Ok(())
 }
 
@@ -161,6 +161,7 @@ fn unit_specs(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbos
         UnitSpec { program: program.to_owned(), args, restart, stop_order }
     };
 
+    // Units stop in rising `stop_order`: wrappers and guard posts, then agents and the fleet process, then the warden.
     let mut units = vec![(UnitName::Warden, spec(&["warden"], RestartPolicy::Always, 2))];
     for persona in settings.personas.keys() {
         let agent = spec(&["agent", "--persona", persona.as_str()], RestartPolicy::Always, 1);
@@ -208,7 +209,7 @@ async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
                     return;
                 }
             }
-            tokio::time::sleep(READY_POLL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     };
     let _ = tokio::time::timeout(READY_LIMIT, watch).await;
@@ -239,6 +240,7 @@ impl StopSignals {
         Ok(Self([catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?, catch(SignalKind::hangup())?]))
     }
 
+    /// Waits for any of the three signals.
     async fn wait(&mut self) {
         let [terminate, interrupt, hangup] = &mut self.0;
         tokio::select! {

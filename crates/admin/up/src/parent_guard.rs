@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The name of the hidden subcommand that runs this guard.
 pub const SUBCOMMAND: &str = "leash";
 /// Time limit for killing the command's processes after `up` exits. Only a process stuck in the kernel outlasts it.
-const KILL_LIMIT: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How a command that ran under the guard has ended.
@@ -47,8 +47,8 @@ pub fn guarded_command(program: &Path, command: &Command) -> Command {
     guarded
 }
 
-/// Runs a command until it or the parent of this process exits. Needs a tokio runtime, and must be the only code in
-/// this process that starts children.
+/// Runs a command until it exits. If the process `parent` exits first, kills the command and its descendants. Needs a
+/// tokio runtime, and must be the only code in this process that starts children.
 pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<GuardOutcome> {
     // Become a subreaper, so that the command's orphans become our children and can be found and killed, even if they
     // are in another session.
@@ -63,9 +63,9 @@ pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<
         () = std::future::ready(()) => {}
     }
 
-    let leader = Command::new(program).args(args).spawn()?.id();
+    let command_pid = Command::new(program).args(args).spawn()?.id();
     loop {
-        if let Some(status) = reap_children(leader) {
+        if let Some(status) = reap_children(command_pid) {
             return Ok(GuardOutcome::Ended(status));
         }
         tokio::select! {
@@ -78,11 +78,11 @@ pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<
     }
 }
 
-/// Reaps every exited child. Returns the status of `leader` if it is among them.
-fn reap_children(leader: u32) -> Option<WaitStatus> {
+/// Reaps every exited child. Returns the status of `command_pid` if it is among them.
+fn reap_children(command_pid: u32) -> Option<WaitStatus> {
     let mut leader_status = None;
     while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-        if pid.as_raw_pid().unsigned_abs() == leader {
+        if pid.as_raw_pid().unsigned_abs() == command_pid {
             leader_status = Some(status);
         }
     }
@@ -93,9 +93,10 @@ fn reap_children(leader: u32) -> Option<WaitStatus> {
 async fn kill_descendants() -> io::Result<usize> {
     let began = zeta_bft_host::clock::now();
     loop {
+        // No child has pid 0: this only reaps.
         reap_children(0);
-        let children = tree::children_of(std::process::id())?;
-        if children.is_empty() || zeta_bft_host::clock::now().saturating_since(began) > KILL_LIMIT {
+        let children = tree::live_children(std::process::id())?;
+        if children.is_empty() || zeta_bft_host::clock::now().saturating_since(began) > KILL_TIMEOUT {
             return Ok(children.len());
         }
         for child in children.into_iter().filter_map(|pid| Pid::from_raw(i32::try_from(pid).ok()?)) {

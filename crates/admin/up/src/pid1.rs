@@ -15,6 +15,7 @@ mod ending;
 mod error;
 
 pub(super) use command::CommandOutcome;
+pub(super) use ending::StopMode;
 pub use error::SupervisorError;
 
 use super::{parent_guard, tree};
@@ -43,12 +44,13 @@ pub const SHORT_LIFE: Duration = Duration::from_secs(1);
 /// The wait after SIGTERM before sending SIGKILL, and the wait for the exit after SIGKILL.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for killing the orphans of exited units.
-const SWEEP_LIMIT: Duration = Duration::from_secs(5);
+const ORPHAN_KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The exit status of a unit that could not be started, as in systemd.
 const EXIT_EXEC: i32 = 203;
 /// Keeps the heap from fragmenting, as in `zeta-bft-warden.service`.
 const WARDEN_ALLOCATOR: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0");
 
+/// Identifies a process that `up` supervises.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UnitName {
     /// The warden is not a subject: agents do not vote on it.
@@ -103,7 +105,7 @@ struct SupervisorState {
     table: Mutex<ProcessTable>,
     changes: broadcast::Sender<SupervisorEvent>,
     /// Counts the reaped children, so that a task can wait for the next exit.
-    reaps: watch::Sender<u64>,
+    reaped_count: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -112,19 +114,19 @@ struct ProcessTable {
     /// The running one-off commands (`run` steps, runbook commands and pages), by pid.
     commands: BTreeMap<u32, RunningCommand>,
     /// The children that this process already had when it was started with `exec`. They are reaped but never killed.
-    inherited: BTreeSet<u32>,
-    stopping: bool,
+    inherited_pids: BTreeSet<u32>,
+    is_stopping: bool,
 }
 
 struct SupervisedUnit {
     spec: UnitSpec,
     state: UnitState,
     /// The delay of the last scheduled automatic restart. It doubles if the unit exits quickly again.
-    wait: Duration,
+    restart_delay: Duration,
     /// Incremented by every start, exit and stop, which invalidates any pending restart timer.
     generation: u64,
     /// An action is in progress.
-    busy: bool,
+    is_claimed: bool,
 }
 
 impl SupervisedUnit {
@@ -145,13 +147,13 @@ impl SupervisedUnit {
 /// A pending automatic restart. It is skipped if the unit has started, exited or been stopped in the meantime, which
 /// shows as a different `generation`.
 struct PlannedRestart {
-    wait: Duration,
+    delay: Duration,
     generation: u64,
 }
 
 struct RunningCommand {
     invocation: InvocationId,
-    ended: oneshot::Sender<WaitStatus>,
+    exit_sender: oneshot::Sender<WaitStatus>,
 }
 
 /// Exclusive access to one unit for the duration of an action.
@@ -178,11 +180,19 @@ impl UnitSupervisor {
 
         let changes = broadcast::Sender::new(1024);
         let reaps = watch::Sender::new(0);
-        let inherited =
-            tree::children_of(std::process::id()).map_err(SupervisorError::kernel("cannot list processes in /proc"))?;
-        let table = Mutex::new(ProcessTable { inherited: inherited.into_iter().collect(), ..ProcessTable::default() });
-        let supervisor =
-            Self { shared: Arc::new(SupervisorState { program: program.to_owned(), boot, table, changes, reaps }) };
+        let inherited = tree::live_children(std::process::id())
+            .map_err(SupervisorError::kernel("cannot list processes in /proc"))?;
+        let table =
+            Mutex::new(ProcessTable { inherited_pids: inherited.into_iter().collect(), ..ProcessTable::default() });
+        let supervisor = Self {
+            shared: Arc::new(SupervisorState {
+                program: program.to_owned(),
+                boot,
+                table,
+                changes,
+                reaped_count: reaps,
+            }),
+        };
 
         let reaper = supervisor.clone();
         tokio::spawn(async move {
@@ -197,7 +207,7 @@ impl UnitSupervisor {
     pub fn add(&self, unit: UnitName, spec: UnitSpec) {
         let incarnation = Incarnation { boot: self.shared.boot, invocation: InvocationId::default() };
         let state = UnitState::never_started(incarnation);
-        let unit_entry = SupervisedUnit { spec, state, wait: RESTART_WAIT, generation: 0, busy: false };
+        let unit_entry = SupervisedUnit { spec, state, restart_delay: RESTART_WAIT, generation: 0, is_claimed: false };
         self.lock_table().units.insert(unit, unit_entry);
     }
 
@@ -216,7 +226,7 @@ impl UnitSupervisor {
 
     /// Forgets earlier quick exits, so that each unit's next restart has a short delay again.
     pub(super) fn reset_restart_delays(&self) {
-        self.lock_table().units.values_mut().for_each(|unit| unit.wait = RESTART_WAIT);
+        self.lock_table().units.values_mut().for_each(|unit| unit.restart_delay = RESTART_WAIT);
     }
 
     pub(super) fn remove_unit(&self, unit: &UnitName) {
@@ -236,7 +246,7 @@ impl UnitSupervisor {
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.lock_table().stopping
+        self.lock_table().is_stopping
     }
 
     /// The subject whose main process is `pid` or an ancestor of `pid`.
@@ -258,10 +268,10 @@ impl UnitSupervisor {
     /// Locks a unit for an action. Fails if it is already locked, or its incarnation is no longer `wanted`. Until the
     /// [`UnitClaim`] is dropped, the unit's state shows a pending job, so that a restarted warden can see that the
     /// action has begun.
-    pub(super) fn claim(&self, unit: UnitName, wanted: Incarnation) -> Result<UnitClaim, SupervisorError> {
+    pub(super) fn claim_unit(&self, unit: UnitName, wanted: Incarnation) -> Result<UnitClaim, SupervisorError> {
         let mut table = self.lock_table_unless_stopping()?;
         let entry = table.units.get_mut(&unit).ok_or_else(|| SupervisorError::NoSuchUnit(unit.to_string()))?;
-        if entry.busy {
+        if entry.is_claimed {
             return Err(SupervisorError::Busy(unit));
         }
         let current = entry.state.incarnation;
@@ -269,9 +279,9 @@ impl UnitSupervisor {
             return Err(SupervisorError::OtherRun { unit, current, wanted });
         }
 
-        entry.busy = true;
+        entry.is_claimed = true;
         entry.state.job_pending = true;
-        self.announce(&unit, entry.state);
+        self.broadcast_state(&unit, entry.state);
         Ok(UnitClaim { supervisor: self.clone(), unit })
     }
 
@@ -284,7 +294,7 @@ impl UnitSupervisor {
             return Ok(());
         }
 
-        let invocation = fresh_invocation()?;
+        let invocation = random_invocation_id()?;
         let mut command = Command::new(&unit.spec.program);
         command.args(&unit.spec.args).env(tree::INVOCATION_ENV, invocation.to_string());
         // Remove `NOTIFY_SOCKET`, so that if `up` itself runs as a systemd service, its children cannot send
@@ -315,29 +325,28 @@ impl UnitSupervisor {
             }
         };
 
-        self.announce(name, unit.state);
+        self.broadcast_state(name, unit.state);
         started
     }
 
-    /// Starts a command in its own process group, wrapped by `parent_guard` so that it is killed if `up` dies. `output`
-    /// gives its stdout and stderr.
+    /// Starts a command in its own process group, wrapped by `parent_guard` so that it is killed if `up` dies.
     pub(super) fn start_command(
         &self,
         command: &Command,
-        output: [Stdio; 2],
+        stdout: Stdio,
+        stderr: Stdio,
     ) -> Result<StartedCommand, SupervisorError> {
         let mut table = self.lock_table_unless_stopping()?;
-        let invocation = fresh_invocation()?;
+        let invocation = random_invocation_id()?;
         let program = command.get_program().to_string_lossy().into_owned();
         let mut command = parent_guard::guarded_command(&self.shared.program, command);
-        let [out, err] = output;
         command.env(tree::INVOCATION_ENV, invocation.to_string()).process_group(0);
-        command.stdin(Stdio::null()).stdout(out).stderr(err);
+        command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
         let pid = command.spawn().map_err(|source| SupervisorError::Start { program, source })?.id();
 
-        let (ended, end) = oneshot::channel();
-        table.commands.insert(pid, RunningCommand { invocation, ended });
-        Ok(StartedCommand { supervisor: self.clone(), pid, end })
+        let (exit_sender, exit_receiver) = oneshot::channel();
+        table.commands.insert(pid, RunningCommand { invocation, exit_sender });
+        Ok(StartedCommand { supervisor: self.clone(), pid, exit_receiver })
     }
 
     /// The zeta-bft executable.
@@ -352,11 +361,11 @@ impl UnitSupervisor {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             reaped += 1;
             let pid = pid.as_raw_pid().unsigned_abs();
-            if table.inherited.remove(&pid) {
+            if table.inherited_pids.remove(&pid) {
                 continue;
             }
             if let Some(command) = table.commands.remove(&pid) {
-                let _ = command.ended.send(status);
+                let _ = command.exit_sender.send(status);
             } else if let Some((name, unit)) = table.units.iter_mut().find(|(_, unit)| unit.state.main_pid == Some(pid))
             {
                 self.record_exit(name, unit, status);
@@ -365,14 +374,14 @@ impl UnitSupervisor {
         drop(table);
 
         if reaped > 0 {
-            self.shared.reaps.send_modify(|count| *count += reaped);
+            self.shared.reaped_count.send_modify(|count| *count += reaped);
         }
     }
 
     /// Records that a unit's main process has exited. Then kills its orphans, and restarts it if its policy says so.
     fn record_exit(&self, name: &UnitName, unit: &mut SupervisedUnit, status: WaitStatus) {
         let now = clock::now();
-        let exit = last_exit(status);
+        let exit = to_last_exit(status);
         let lived = unit.state.active_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
         tracing::info!(unit = %name, pid = unit.state.main_pid, exit = ?exit, lived_ms = lived.as_millis(), "ended");
         unit.state.main_pid = None;
@@ -383,28 +392,29 @@ impl UnitSupervisor {
         unit.generation += 1;
 
         // If a repair action has locked this unit, leave it to that action to kill the orphans and restart the unit.
-        if unit.busy {
-            return self.announce(name, unit.state);
+        if unit.is_claimed {
+            return self.broadcast_state(name, unit.state);
         }
 
         let planned = if unit.restarts_automatically() {
             let is_crash_looping = lived < SHORT_LIFE && unit.state.restarts > 0;
-            let wait = if is_crash_looping { (unit.wait * 2).min(RESTART_WAIT_MAX) } else { RESTART_WAIT };
+            let wait = if is_crash_looping { (unit.restart_delay * 2).min(RESTART_WAIT_MAX) } else { RESTART_WAIT };
             Some(self.schedule_restart(name, unit, wait))
         } else {
-            self.announce(name, unit.state);
+            self.broadcast_state(name, unit.state);
             None
         };
         tokio::spawn(self.clone().clean_up_and_restart(name.clone(), planned));
     }
 
-    /// Kills the orphans of an exited unit, then restarts it if a restart is planned.
+    /// Kills the orphans of an exited unit, then restarts it if a restart is planned. If the start fails, retries with
+    /// the longest delay, until it succeeds, the unit changes otherwise, or `up` stops.
     async fn clean_up_and_restart(self, name: UnitName, mut restart: Option<PlannedRestart>) {
         if let Err(error) = self.kill_orphans().await {
             tracing::error!(unit = %name, error = %error, "cannot kill the remaining processes of an exited unit");
         }
         while let Some(planned) = restart {
-            tokio::time::sleep(planned.wait).await;
+            tokio::time::sleep(planned.delay).await;
             let started =
                 self.kill_orphans().await.and_then(|()| self.start_unless_superseded(&name, Some(planned.generation)));
             let error = match started {
@@ -414,7 +424,7 @@ impl UnitSupervisor {
             tracing::error!(unit = %name, error = %error, "cannot restart the unit");
 
             let mut table = self.lock_table();
-            let stopping = table.stopping;
+            let stopping = table.is_stopping;
             restart = match table.units.get_mut(&name) {
                 Some(unit) if !stopping && unit.generation == planned.generation => {
                     Some(self.schedule_restart(&name, unit, RESTART_WAIT_MAX))
@@ -427,9 +437,9 @@ impl UnitSupervisor {
     /// Unlocks a unit after an action. Schedules a restart if the action left a [`RestartPolicy::Always`] unit down.
     fn release_claim(&self, name: &UnitName) {
         let mut table = self.lock_table();
-        let stopping = table.stopping;
+        let stopping = table.is_stopping;
         let Some(unit) = table.units.get_mut(name) else { return };
-        unit.busy = false;
+        unit.is_claimed = false;
         unit.state.job_pending = false;
 
         let is_down = matches!(unit.state.activity, Activity::Failed | Activity::Inactive);
@@ -437,33 +447,33 @@ impl UnitSupervisor {
             let planned = self.schedule_restart(name, unit, RESTART_WAIT_MAX);
             tokio::spawn(self.clone().clean_up_and_restart(name.clone(), Some(planned)));
         } else {
-            self.announce(name, unit.state);
+            self.broadcast_state(name, unit.state);
         }
     }
 
-    /// Marks the unit as due to restart after `wait`, and announces that. The caller carries out the returned restart.
+    /// Marks the unit as due to restart after `wait`, and broadcasts that. The caller carries out the returned restart.
     fn schedule_restart(&self, name: &UnitName, unit: &mut SupervisedUnit, wait: Duration) -> PlannedRestart {
         unit.generation += 1;
-        unit.wait = wait;
+        unit.restart_delay = wait;
         unit.state.activity = Activity::AutoRestart { due: clock::now() + wait, wait };
-        self.announce(name, unit.state);
-        PlannedRestart { wait, generation: unit.generation }
+        self.broadcast_state(name, unit.state);
+        PlannedRestart { delay: wait, generation: unit.generation }
     }
 
-    /// Applies `change` to a unit, and announces the unit's state if it has changed.
+    /// Applies `change` to a unit, and broadcasts the unit's state if it has changed.
     fn update_unit(&self, name: &UnitName, change: impl FnOnce(&mut SupervisedUnit)) {
         let mut table = self.lock_table();
         if let Some(unit) = table.units.get_mut(name) {
             let before = unit.state;
             change(unit);
             if unit.state != before {
-                self.announce(name, unit.state);
+                self.broadcast_state(name, unit.state);
             }
         }
     }
 
     /// Broadcasts a unit's new state. Call it with the table locked, so that changes are sent in order.
-    fn announce(&self, name: &UnitName, state: UnitState) {
+    fn broadcast_state(&self, name: &UnitName, state: UnitState) {
         let _ = self.shared.changes.send(SupervisorEvent::Unit(name.clone(), state));
     }
 
@@ -473,7 +483,7 @@ impl UnitSupervisor {
 
     fn lock_table_unless_stopping(&self) -> Result<MutexGuard<'_, ProcessTable>, SupervisorError> {
         let table = self.lock_table();
-        if table.stopping {
+        if table.is_stopping {
             return Err(SupervisorError::Stopping);
         }
         Ok(table)
@@ -483,7 +493,7 @@ impl UnitSupervisor {
 impl ProcessTable {
     /// Kills the command `pid` and its process group, unless the command has already been reaped.
     fn kill_command(&mut self, pid: u32) {
-        if let Some(target) = kernel_pid(pid)
+        if let Some(target) = to_rustix_pid(pid)
             && self.commands.remove(&pid).is_some()
         {
             let _ = rustix::process::kill_process_group(target, Signal::KILL);
@@ -492,18 +502,18 @@ impl ProcessTable {
     }
 }
 
-fn kernel_pid(pid: u32) -> Option<Pid> {
+fn to_rustix_pid(pid: u32) -> Option<Pid> {
     i32::try_from(pid).ok().and_then(Pid::from_raw)
 }
 
-fn fresh_invocation() -> Result<InvocationId, SupervisorError> {
+fn random_invocation_id() -> Result<InvocationId, SupervisorError> {
     let mut bytes = [0; 16];
     let failed = SupervisorError::kernel("cannot get random bytes for an invocation id");
     getrandom::fill(&mut bytes).map_err(|error| failed(std::io::Error::other(error.to_string())))?;
     Ok(InvocationId(bytes))
 }
 
-fn last_exit(status: WaitStatus) -> LastExit {
+fn to_last_exit(status: WaitStatus) -> LastExit {
     match (status.exit_status(), status.terminating_signal()) {
         (Some(code), _) => LastExit::Code(code),
         (None, Some(signal)) => LastExit::Signal(signal),

@@ -1,7 +1,7 @@
 //! Runs a runbook's step or undo under `up`, by the same rules as the executor.
 
-use super::act::{describe_error, run_command};
-use super::pid1::{SupervisorError, UnitClaim, UnitName, UnitSupervisor};
+use super::act::{describe_error_chain, run_command};
+use super::pid1::{StopMode, SupervisorError, UnitClaim, UnitName, UnitSupervisor};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
@@ -20,7 +20,7 @@ use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 static RUNBOOK_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Converts the configured runbooks to the form in which the warden sends them to `up`.
-pub fn commands(settings: &Settings) -> Vec<RunbookCommands> {
+pub fn runbook_commands(settings: &Settings) -> Vec<RunbookCommands> {
     let commands = settings.runbooks.iter().cloned().map(|RunbookSettings { runbook, check, run, restart, .. }| {
         let subject = settings.policy.subject(&runbook.subject);
         let exit_zero_is_fault = subject.is_some_and(|subject| subject.exit_zero == ExitZero::Fault);
@@ -36,7 +36,8 @@ pub(super) async fn run_step_or_undo(
     dir: &Path,
     request: &RunbookRequest,
 ) -> Result<String, RunbookFailure> {
-    let RunbookRequest { runbook, undo, order } = request;
+    let RunbookRequest { runbook, undo, order: permit } = request;
+    // An undo waits for a running runbook, while a step is refused.
     let busy = |_| RunbookFailure::Untouched("another runbook is running".into());
     let _exclusive = if *undo { RUNBOOK_LOCK.lock().await } else { RUNBOOK_LOCK.try_lock().map_err(busy)? };
     let claim =
@@ -49,7 +50,7 @@ pub(super) async fn run_step_or_undo(
     if ran.is_err() && supervisor.is_stopping() {
         return Err(RunbookFailure::Interrupted);
     }
-    let mut output = ran.map_err(|error| RunbookFailure::Failed(describe_error(&error)))?;
+    let mut output = ran.map_err(|error| RunbookFailure::Failed(describe_error_chain(&error)))?;
 
     let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();
     let synced = tokio::task::spawn_blocking(move || sync_file_systems(paths.iter().map(PathBuf::as_path))).await;
@@ -59,10 +60,11 @@ pub(super) async fn run_step_or_undo(
     let state = supervisor.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
     let follow_up =
         state.map(|state| RunbookFollowUp::decide(&state, exit_zero_policy(runbook), runbook.restart, clock::now()));
-    let hangs = order.class().is_ok_and(|class| class == FaultClass::Hang)
-        && order.incarnation().ok() == state.map(|state| state.incarnation);
+    let is_still_hung_process = permit.class().is_ok_and(|class| class == FaultClass::Hang)
+        && permit.incarnation().ok() == state.map(|state| state.incarnation);
+    let stop_mode = if is_still_hung_process { StopMode::Kill } else { StopMode::Graceful };
     if matches!(follow_up, Some(RunbookFollowUp::Start | RunbookFollowUp::Restart))
-        && let Err(error) = supervisor.restart(&claim, hangs).await
+        && let Err(error) = supervisor.restart(&claim, stop_mode).await
     {
         output += &format!("\n{} was not started: {error}", claim.unit);
     }
@@ -75,16 +77,16 @@ async fn claim_and_check(
     supervisor: &UnitSupervisor,
     request: &RunbookRequest,
 ) -> Result<UnitClaim, Box<dyn Error + Send + Sync>> {
-    let RunbookRequest { runbook, undo, order } = request;
-    let unit = UnitName::Subject(protocol::parse_subject(&order.subject)?);
+    let RunbookRequest { runbook, undo, order: permit } = request;
+    let unit = UnitName::Subject(protocol::parse_subject(&permit.subject)?);
     let state = supervisor.state(&unit).ok_or_else(|| SupervisorError::NoSuchUnit(unit.to_string()))?;
     if *undo {
-        return Ok(supervisor.claim(unit, state.incarnation)?);
+        return Ok(supervisor.claim_unit(unit, state.incarnation)?);
     }
     if let UnitReading::Operator(reason) = classify_unit(&state, exit_zero_policy(runbook), clock::now()) {
         return Err(format!("`{unit}` is under operator control ({reason})").into());
     }
-    let claim = supervisor.claim(unit, order.incarnation()?)?;
+    let claim = supervisor.claim_unit(unit, permit.incarnation()?)?;
     let check = plain_command(&runbook.check)?;
     run_command(supervisor, &check, CHECK_LIMIT).await.map_err(unmet_precondition_message)?;
     Ok(claim)

@@ -14,17 +14,17 @@ use zeta_bft_backend::page::Page;
 use zeta_bft_backend::process::protocol::{self, LineError, OwnerReport, UnitReport, UpAnswer, UpRequest};
 use zeta_bft_backend::process::runbook::{RunbookFailure, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
-use zeta_bft_host::paths::{Paths, with_fallback};
+use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, socket};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 
 /// How long a client may take to send its request.
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Before `up` sends a page, it asks the daemons for details. This is the time limit for each daemon. It is short,
 /// because the warden waits only 2 s for `up` to answer a page request.
-const PAGE_DETAILS_LIMIT: Duration = Duration::from_millis(700);
+const PAGE_DETAILS_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The state shared by the request handlers.
 #[derive(Clone)]
@@ -42,17 +42,17 @@ pub fn bind(path: &Path) -> std::io::Result<UnixListener> {
 }
 
 /// Accepts and serves connections until the future is dropped.
-pub async fn serve(listener: UnixListener, served: ServerState) {
-    let served = Arc::new(served);
+pub async fn serve(listener: UnixListener, server_state: ServerState) {
+    let server_state = Arc::new(server_state);
     let mut accept_warnings = LogThrottle::default();
     let refusal_warnings = Arc::new(Mutex::new(LogThrottle::default()));
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let served = Arc::clone(&served);
+                let server_state = Arc::clone(&server_state);
                 let refusal_warnings = Arc::clone(&refusal_warnings);
                 tokio::spawn(async move {
-                    if let Err(error) = handle_connection(stream, &served, &refusal_warnings).await {
+                    if let Err(error) = handle_connection(stream, &server_state, &refusal_warnings).await {
                         tracing::debug!(error = %error, "supervisor client disconnected");
                     }
                 });
@@ -73,8 +73,9 @@ enum ClientRequest {
     Runbook(RunbookRequest),
 }
 
-async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<ClientRequest>, LineError> {
-    let Some(line) = protocol::read_line::<serde_json::Value, _>(from).await? else { return Ok(None) };
+/// Reads one JSON line, and tells the kind of request from its keys. `None` if the client has closed the connection.
+async fn read_request(reader: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<ClientRequest>, LineError> {
+    let Some(line) = protocol::read_line::<serde_json::Value, _>(reader).await? else { return Ok(None) };
     let request = if line.get("deliver").is_some() {
         ClientRequest::Delivery(serde_json::from_value(line)?)
     } else if line.get("runbook").is_some() {
@@ -88,20 +89,20 @@ async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Resu
 /// Reads one request from a client and answers it. Only the warden may request actions and pages.
 async fn handle_connection(
     stream: UnixStream,
-    served: &Arc<ServerState>,
+    server_state: &Arc<ServerState>,
     refusal_warnings: &Mutex<LogThrottle>,
 ) -> Result<(), LineError> {
     let peer = stream.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
-    let is_from_warden = || peer.is_some_and(|pid| served.pid1.is_the_warden(pid));
-    let (reading, mut writing) = stream.into_split();
-    let mut reading = BufReader::new(reading);
-    let asked = tokio::time::timeout(REQUEST_LIMIT, read_request(&mut reading)).await;
+    let is_from_warden = || peer.is_some_and(|pid| server_state.pid1.is_the_warden(pid));
+    let (reader, mut writer) = stream.into_split();
+    let mut reader = BufReader::new(reader);
+    let received = tokio::time::timeout(REQUEST_TIMEOUT, read_request(&mut reader)).await;
 
-    let request = match asked {
+    let request = match received {
         Ok(Ok(Some(ClientRequest::Request(request)))) => request,
         Ok(Ok(Some(ClientRequest::Delivery(request)))) => {
             let delivered = if is_from_warden() {
-                delivery::deliver(&served.pid1, &served.dir, &request.deliver).await
+                delivery::deliver(&server_state.pid1, &server_state.dir, &request.deliver).await
             } else {
                 Err("only the warden started by `up` may send pages".to_owned())
             };
@@ -109,19 +110,19 @@ async fn handle_connection(
                 Ok(()) => UpAnswer::Done { output: String::new() },
                 Err(why) => UpAnswer::Refused { why },
             };
-            return protocol::write_line(&mut writing, &answer).await;
+            return protocol::write_line(&mut writer, &answer).await;
         }
         Ok(Ok(Some(ClientRequest::Runbook(request)))) => {
             let result = if is_from_warden() {
-                runbook::run_step_or_undo(&served.pid1, &served.dir, &request).await
+                runbook::run_step_or_undo(&server_state.pid1, &server_state.dir, &request).await
             } else {
                 Err(RunbookFailure::Untouched("only the warden started by `up` may request actions".into()))
             };
-            return protocol::write_line(&mut writing, &result).await;
+            return protocol::write_line(&mut writer, &result).await;
         }
         Ok(Ok(None)) | Err(_) => return Ok(()),
         Ok(Err(error)) => {
-            return protocol::write_line(&mut writing, &UpAnswer::Refused { why: error.to_string() }).await;
+            return protocol::write_line(&mut writer, &UpAnswer::Refused { why: error.to_string() }).await;
         }
     };
 
@@ -130,53 +131,54 @@ async fn handle_connection(
             // A watcher sends nothing more, so a completed read means that it has disconnected.
             let mut end = [0; 1];
             return tokio::select! {
-                result = stream_changes(&mut writing, &served.pid1) => result,
-                _ = reading.read(&mut end) => Ok(()),
+                result = stream_changes(&mut writer, &server_state.pid1) => result,
+                _ = reader.read(&mut end) => Ok(()),
             };
         }
-        UpRequest::Read { subject } => unit_state_answer(&served.pid1, &subject)?,
-        UpRequest::UnitOf { pid } => UpAnswer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
+        UpRequest::Read { subject } => unit_state_answer(&server_state.pid1, &subject)?,
+        UpRequest::UnitOf { pid } => UpAnswer::Owner(server_state.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
         UpRequest::Act(_) | UpRequest::Page(_) if !is_from_warden() => {
             if let Some(unsaid) = refusal_warnings.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
                 tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
             }
             UpAnswer::Refused { why: "only the warden started by `up` may request actions".into() }
         }
-        UpRequest::Act(order) => {
+        UpRequest::Act(permit) => {
             // Use a separate task, so that the action finishes even if the warden disconnects.
-            let shared = Arc::clone(served);
-            let acting = tokio::spawn(async move { act::run_action(&shared.pid1, &shared.dir, &order).await });
+            let shared = Arc::clone(server_state);
+            let acting = tokio::spawn(async move { act::run_action(&shared.pid1, &shared.dir, &permit).await });
             match acting.await {
                 Ok(Ok(output)) => UpAnswer::Done { output },
-                Ok(Err(_)) if served.pid1.is_stopping() => UpAnswer::Stopping,
-                Ok(Err(error)) => refusal(&error),
+                Ok(Err(_)) if server_state.pid1.is_stopping() => UpAnswer::Stopping,
+                Ok(Err(error)) => refusal_answer(&error),
                 // Close the connection without a reply, because the result is unknown.
                 Err(_) => return Ok(()),
             }
         }
         UpRequest::Page(page) => {
             let notice = Notice::from_legacy_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
-            let paths = with_fallback(Paths::below(&served.dir));
+            let paths = with_config_fallback(Paths::below(&server_state.dir));
             let page = Page {
-                text: zeta_bft_report::page::complete_page_line(&paths, &notice, PAGE_DETAILS_LIMIT).await,
+                text: zeta_bft_report::page::complete_page_line(&paths, &notice, PAGE_DETAILS_TIMEOUT).await,
                 ..page
             };
-            if let Some(settings) = &served.page
-                && let Err(error) = act::start_page_command(&served.pid1, settings, &page)
+            if let Some(settings) = &server_state.page
+                && let Err(error) = act::start_page_command(&server_state.pid1, settings, &page)
             {
-                refusal(&error)
+                refusal_answer(&error)
             } else {
                 UpAnswer::Done { output: String::new() }
             }
         }
     };
-    protocol::write_line(&mut writing, &answer).await
+    protocol::write_line(&mut writer, &answer).await
 }
 
-fn refusal(error: &act::ActError) -> UpAnswer {
-    UpAnswer::Refused { why: act::describe_error(error) }
+fn refusal_answer(error: &act::ActError) -> UpAnswer {
+    UpAnswer::Refused { why: act::describe_error_chain(error) }
 }
 
+/// The answer to a query for a subject's unit: its state, or a refusal if there is no such unit.
 fn unit_state_answer(supervisor: &UnitSupervisor, subject: &str) -> Result<UpAnswer, LineError> {
     let name = protocol::parse_subject(subject)?;
     match supervisor.state(&UnitName::Subject(name.clone())) {
@@ -187,23 +189,23 @@ fn unit_state_answer(supervisor: &UnitSupervisor, subject: &str) -> Result<UpAns
 
 /// Sends every subject's state, then each change. If the client falls behind, sends all states again.
 async fn stream_changes(
-    to: &mut (impl tokio::io::AsyncWrite + Unpin),
+    writer: &mut (impl tokio::io::AsyncWrite + Unpin),
     supervisor: &UnitSupervisor,
 ) -> Result<(), LineError> {
     loop {
         let (units, mut changes) = supervisor.watch();
         let reports = units.iter().map(|(subject, state)| UnitReport::new(subject, state)).collect();
-        protocol::write_line(to, &UpAnswer::Units(reports)).await?;
+        protocol::write_line(writer, &UpAnswer::Units(reports)).await?;
         if supervisor.is_stopping() {
-            protocol::write_line(to, &UpAnswer::Stopping).await?;
+            protocol::write_line(writer, &UpAnswer::Stopping).await?;
         }
         loop {
             match changes.recv().await {
                 Ok(SupervisorEvent::Unit(UnitName::Subject(subject), state)) => {
-                    protocol::write_line(to, &UpAnswer::Unit(UnitReport::new(&subject, &state))).await?;
+                    protocol::write_line(writer, &UpAnswer::Unit(UnitReport::new(&subject, &state))).await?;
                 }
                 Ok(SupervisorEvent::Unit(UnitName::Warden, _)) => {}
-                Ok(SupervisorEvent::Stopping) => protocol::write_line(to, &UpAnswer::Stopping).await?,
+                Ok(SupervisorEvent::Stopping) => protocol::write_line(writer, &UpAnswer::Stopping).await?,
                 Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return Ok(()),
             }

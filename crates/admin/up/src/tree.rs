@@ -12,14 +12,14 @@ pub(crate) const INVOCATION_ENV: &str = "INVOCATION_ID";
 ///
 /// # Errors
 /// If the kernel lacks `CONFIG_PROC_CHILDREN`. Wrappers need that option too.
-pub(crate) fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
-    children_except(parent, |_| false)
+pub(crate) fn live_children(parent: u32) -> std::io::Result<Vec<u32>> {
+    live_children_except(parent, |_| false)
 }
 
-/// Like [`children_of`], but omits the pids for which `known` is true, without reading their state.
-pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
+/// The children of `parent`, excluding zombies and the pids for which `is_known` is true.
+pub(super) fn live_children_except(parent: u32, is_known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
     let is_alive = |pid: &u32| read_stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
-    let unknown = || Ok::<_, std::io::Error>(list_children(parent)?.into_iter().filter(|pid| !known(pid)));
+    let unknown = || Ok::<_, std::io::Error>(list_children(parent)?.into_iter().filter(|pid| !is_known(pid)));
     let (mut alive, exited): (Vec<_>, Vec<_>) = unknown()?.partition(is_alive);
     // List the children again, because `parent` inherits the orphans of a child that has just exited. Those orphans may
     // have exited too and left orphans of their own. Return them anyway, so that the caller scans again.
@@ -30,6 +30,7 @@ pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std:
     Ok(alive)
 }
 
+/// Whether `pid` is `ancestor` or one of its descendants. Follows at most 64 parents.
 pub(crate) fn descends_from(pid: u32, ancestor: u32) -> bool {
     // The process tree can change during the walk, so limit the number of steps.
     let mut current = pid;
@@ -45,7 +46,7 @@ pub(crate) fn descends_from(pid: u32, ancestor: u32) -> bool {
     false
 }
 
-pub(crate) fn leads_a_group(pid: u32) -> bool {
+pub(crate) fn is_process_group_leader(pid: u32) -> bool {
     read_stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
 }
 
@@ -54,7 +55,7 @@ pub(crate) enum ProcessOrigin {
     Invocation(InvocationId),
     Unknown,
     /// The process is in the middle of an `exec` or an exit, when its environment reads as empty or cut short.
-    AskAgain,
+    NotYetReadable,
 }
 
 /// Finds the invocation that the process `pid` came from, by reading its environment.
@@ -63,11 +64,13 @@ pub(crate) fn read_origin(pid: u32) -> ProcessOrigin {
 
     match parse_invocation(&environ) {
         Some(invocation) => ProcessOrigin::Invocation(invocation),
+        // The variable is really absent only if the whole environment was read.
         None if environment_size(pid) == u64::try_from(environ.len()).ok() => ProcessOrigin::Unknown,
-        None => ProcessOrigin::AskAgain,
+        None => ProcessOrigin::NotYetReadable,
     }
 }
 
+/// The invocation ID in `environ`, the NUL-separated contents of `/proc/PID/environ`.
 fn parse_invocation(environ: &[u8]) -> Option<InvocationId> {
     let value = environ
         .split(|byte| *byte == 0)

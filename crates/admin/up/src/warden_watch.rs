@@ -10,7 +10,7 @@ use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Paths, with_fallback};
+use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::digest::DigestSchedule;
@@ -19,7 +19,7 @@ use zeta_bft_report::{client, error_watch};
 
 /// Checks the warden at intervals and pages if it stays down. Also sends the daily digest. Runs until it is dropped.
 pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &Path) -> Infallible {
-    let paths = with_fallback(settings.paths.clone());
+    let paths = with_config_fallback(settings.paths.clone());
     let mut watch =
         WardenWatch::load(&paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
     let courier = Courier::new((supervisor.clone(), dir.to_owned()), |(supervisor, dir), notice| async move {
@@ -39,7 +39,8 @@ pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &
 
             let answer = tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(&paths)).await;
             if let Some(state) = supervisor.state(&UnitName::Warden) {
-                watch.update(&warden_observation(matches!(answer, Ok(Some(_))), &state), &courier).await;
+                let has_answered = matches!(answer, Ok(Some(_)));
+                watch.update(&warden_observation(has_answered, &state), &courier).await;
             }
         }
     };
@@ -50,6 +51,7 @@ pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &
     }
 }
 
+/// Checks at every `interval` whether the daily digest is due under the current configuration, and sends it if so.
 async fn send_digests(paths: &Paths, interval: Duration, courier: &Courier) -> Infallible {
     let mut schedule = DigestSchedule::load(paths);
     loop {
@@ -60,9 +62,9 @@ async fn send_digests(paths: &Paths, interval: Duration, courier: &Courier) -> I
     }
 }
 
-/// Describes the warden for the pager, from whether it `answers` and from the state of its unit.
-fn warden_observation(answers: bool, state: &UnitState) -> WardenCheck {
-    if answers {
+/// Describes the warden for the pager, from whether it `has_answered` and from the state of its unit.
+fn warden_observation(has_answered: bool, state: &UnitState) -> WardenCheck {
+    if has_answered {
         let crashed_at = state.active_since.filter(|_| state.restarts > 0);
         return WardenCheck::Answers { since_crash: crashed_at.map(|at| clock::now().saturating_since(at)) };
     }

@@ -3,7 +3,7 @@
 mod node;
 mod subject;
 
-pub(super) use node::{has_ended, node_conditions};
+pub(super) use node::{has_problem_ended, node_conditions};
 pub(super) use subject::subject_conditions;
 
 use super::facts::{AlerterFacts, AlerterSettings};
@@ -24,17 +24,17 @@ pub(super) struct StepContext<'a> {
 }
 
 impl<'a> StepContext<'a> {
-    /// The subjects that are meant to run. The pages of any other are resolved.
-    pub(super) fn subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
+    /// The subjects that are meant to run, which leaves out the personas that the configuration keeps stopped.
+    pub(super) fn enabled_subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
         let AlerterFacts { warden, node } = self.facts;
-        warden.subjects.iter().filter(|subject| !node.turned_off.contains(subject.name.as_str()))
+        warden.subjects.iter().filter(|subject| !node.turned_off_personas.contains(subject.name.as_str()))
     }
 
     pub(super) fn page_interval(self) -> Duration {
         self.settings.timing.page_interval
     }
 
-    /// Whether a subject that works has run this long without a crash.
+    /// Whether a working subject has run for `time` without a crash. It is true if the start of its run is unknown.
     pub(super) fn has_run_for(self, subject: &SubjectFacts, time: Duration) -> bool {
         subject.runs.running_since().is_none_or(|since| self.now.since_boot_time(since) >= time)
     }
@@ -66,15 +66,15 @@ pub(super) struct Condition {
     pub(super) needs_person: bool,
     pub(super) repair: RepairState,
     /// How often the operator has resumed or approved the subject's repairs.
-    pub(super) round: u32,
-    /// Whether resuming or approving the repairs answers it. If so, a person is asked again in the next `round`.
+    pub(super) order_count: u32,
+    /// Whether resuming or approving the repairs answers it. If so, a person is asked again after each order.
     pub(super) is_answered_by_order: bool,
     /// Identifies what a person is asked for, if that is more than to fix the problem.
     pub(super) request: Option<String>,
     /// Whether it reports an event. It then pages only for its `request`.
     pub(super) is_event: bool,
-    /// The parts of the problem, such as files or nodes. An additional part counts as a change.
-    pub(super) parts: Vec<String>,
+    /// What the problem affects, such as files or nodes. An additional item counts as a change.
+    pub(super) affected_items: Vec<String>,
 }
 
 /// What a page would say of the subject's repair.
@@ -86,6 +86,7 @@ pub(super) enum RepairState {
     Undecided,
 }
 
+/// Whether a condition may page now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
     /// It pages once it has lasted for its rule's wait.
@@ -101,6 +102,7 @@ impl Readiness {
 }
 
 impl Condition {
+    /// A condition that pages after its rule's wait, with no start time, request or need for a person.
     fn new(topic: Topic, rule: PageRule) -> Self {
         Self {
             subject_name: topic.subject.clone(),
@@ -114,11 +116,11 @@ impl Condition {
             is_silenced: false,
             needs_person: false,
             repair: RepairState::Undecided,
-            round: 0,
+            order_count: 0,
             is_answered_by_order: false,
             request: None,
             is_event: false,
-            parts: Vec::new(),
+            affected_items: Vec::new(),
         }
     }
 }

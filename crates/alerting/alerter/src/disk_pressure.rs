@@ -20,5 +20,5 @@ fn is_disk_pressure(topic: &Topic) -> bool {
 pub(super) fn keeps_alert_open(context: StepContext<'_>, topic: &Topic) -> bool {
     let is_about_disk = is_kubelets_disk(context, topic) || is_disk_pressure(topic);
 
-    is_about_disk && context.facts.node.listed.iter().any(|listed| is_disk_pressure(&listed.topic))
+    is_about_disk && context.facts.node.listed_problems.iter().any(|listed| is_disk_pressure(&listed.topic))
 }

@@ -25,24 +25,25 @@ const MIN_WAIT: Duration = Duration::from_secs(90);
 const MAX_CARRIED: Duration = Duration::from_mins(10);
 const MAX_SPELLS: usize = 64;
 
-/// The present bad spell.
+/// The present bad spell: an unbroken period in which the subject is not shown to work.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CurrentSpell {
     pub(super) began: Moment,
     /// The start that pages give, in Unix milliseconds.
-    pub(super) shown_ms: u64,
-    /// Whether the fault may be older than `shown_ms`.
+    pub(super) shown_start_ms: u64,
+    /// Whether the fault may be older than `shown_start_ms`.
     pub(super) is_only_noticed: bool,
     /// Whether the agents have not been able to see the subject, so that it may have worked all along.
     pub(super) was_only_unseen: bool,
     /// The time by which the agents should have reported.
-    pub(super) reports_due: Moment,
+    pub(super) report_deadline: Moment,
     /// The first fault that a quorum has confirmed.
     fault: Option<Fault>,
     /// Since when the subject has worked, while it has not recovered yet.
     up_since: Option<Moment>,
 }
 
+/// A bad spell that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PastSpell {
     pub(super) began: Moment,
@@ -50,11 +51,12 @@ pub(super) struct PastSpell {
     pub(super) has_paged: bool,
 }
 
+/// One subject's present and recent periods of not working, which decide when its outage must page.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Downtime {
-    pub(super) present: Option<CurrentSpell>,
+    pub(super) current_spell: Option<CurrentSpell>,
     /// The earlier spells, oldest first. They are forgotten once the good time since has cancelled their downtime.
-    pub(super) past: Vec<PastSpell>,
+    pub(super) past_spells: Vec<PastSpell>,
     pub(super) tally: Option<SpellTally>,
 }
 
@@ -62,84 +64,95 @@ impl CurrentSpell {
     pub(super) const fn new(began: Moment, shown_ms: u64, was_only_unseen: bool) -> Self {
         Self {
             began,
-            shown_ms,
+            shown_start_ms: shown_ms,
             is_only_noticed: false,
             was_only_unseen,
-            reports_due: began,
+            report_deadline: began,
             fault: None,
             up_since: None,
         }
     }
 
-    fn have_agents_reported(&self, context: StepContext<'_>) -> bool {
+    /// Whether the agents' time to report is up, both since the warden's start and since the subject was last unseen.
+    fn have_agents_had_time_to_report(&self, context: StepContext<'_>) -> bool {
         context.now.since(context.started) >= context.cap_wait(CATCH_UP_TIME)
-            && !context.now.is_before(self.reports_due)
+            && !context.now.is_before(self.report_deadline)
     }
 }
 
 impl Downtime {
-    /// Begins, continues or ends the present spell, according to the subject's facts.
+    /// Begins, continues or ends the present bad spell, according to the subject's facts.
+    ///
+    /// The tally of earlier spells is dropped once they no longer belong to the same outage: no page is open, good time
+    /// has cancelled their downtime, and their fault has not returned.
     pub(super) fn update(&mut self, context: StepContext<'_>, subject: &SubjectFacts, has_paged: bool) {
         match subject.outage {
             Some(outage) => self.update_spell(context, subject, outage, has_paged),
             None => self.end_spell(context.now, subject, has_paged),
         }
 
-        let began = self.present.map_or(context.now, |spell| spell.began);
-        let fault = self.present.and_then(|spell| spell.fault);
-        let is_same_outage = has_paged || !carried_downtime(&self.past, began).is_zero();
+        let began = self.current_spell.map_or(context.now, |spell| spell.began);
+        let fault = self.current_spell.and_then(|spell| spell.fault);
+        let is_same_outage = has_paged || !carried_downtime(&self.past_spells, began).is_zero();
         self.tally.take_if(|tally| !is_same_outage && !tally.is_relapse(began.unix_ms, fault));
     }
 
+    /// Begins or continues the bad spell for `outage`. Updates the start that its pages show, and the time by which the
+    /// agents should have reported.
     fn update_spell(&mut self, context: StepContext<'_>, subject: &SubjectFacts, outage: Outage, has_paged: bool) {
         let now = context.now;
 
         // Only an outage that the core has inherited can be older than the core says.
         let began = now.at_boot_time(outage.since);
-        if !outage.is_inherited && self.present.is_some_and(|spell| spell.began.is_before(began)) {
+        if !outage.is_inherited && self.current_spell.is_some_and(|spell| spell.began.is_before(began)) {
             self.end_spell(began, subject, has_paged);
         }
         let new = CurrentSpell::new(began, outage.since_ms, subject.health == SubjectHealth::Unseen);
-        let spell = self.present.get_or_insert(CurrentSpell { is_only_noticed: outage.is_only_noticed, ..new });
+        let spell = self.current_spell.get_or_insert(CurrentSpell { is_only_noticed: outage.is_only_noticed, ..new });
         spell.fault = spell.fault.or(subject.fault);
         spell.up_since = if subject.health.is_up() { Some(spell.up_since.unwrap_or(now)) } else { None };
 
         // If the subject was only unseen before it crashed, pages show the crash's time. The paging delay still runs
         // from `began`.
         let is_blind_crash = subject.health == SubjectHealth::Down && context.facts.warden.blindness.is_some();
-        let is_now_dated = spell.is_only_noticed && !outage.is_only_noticed && outage.since_ms <= spell.shown_ms;
-        if !outage.is_inherited || is_now_dated || (is_blind_crash && spell.was_only_unseen) {
-            spell.shown_ms = outage.since_ms;
+        let is_real_start_now_known =
+            spell.is_only_noticed && !outage.is_only_noticed && outage.since_ms <= spell.shown_start_ms;
+        if !outage.is_inherited || is_real_start_now_known || (is_blind_crash && spell.was_only_unseen) {
+            spell.shown_start_ms = outage.since_ms;
             spell.is_only_noticed = outage.is_only_noticed;
         }
 
-        let is_long = now.since(spell.began) >= paging_delay(&context.settings.timing);
+        let is_past_paging_delay = now.since(spell.began) >= paging_delay(&context.settings.timing);
         match subject.health {
             SubjectHealth::Unseen => {
-                spell.reports_due =
-                    now.plus(context.cap_wait(if is_long { CATCH_UP_TIME } else { SHORT_CATCH_UP_TIME }))
+                let catch_up_time = if is_past_paging_delay { CATCH_UP_TIME } else { SHORT_CATCH_UP_TIME };
+                spell.report_deadline = now.plus(context.cap_wait(catch_up_time));
             }
             // A fix often ends with a reload of systemd, which hides every unit for a moment.
-            SubjectHealth::Recovering if has_paged => spell.reports_due = now.plus(context.cap_wait(CATCH_UP_TIME)),
-            SubjectHealth::Unproven if now.is_before(spell.reports_due) => {}
+            SubjectHealth::Recovering if has_paged => spell.report_deadline = now.plus(context.cap_wait(CATCH_UP_TIME)),
+            SubjectHealth::Unproven if now.is_before(spell.report_deadline) => {}
             _ => spell.was_only_unseen = false,
         }
     }
 
-    /// Ends the present spell, and adds it to the past spells and the tally if it counts for them.
+    /// Ends the present bad spell. It is added to the past spells if it was long enough, and to the tally if it was
+    /// long enough or had a fault. A spell in which the subject was only unseen counts for neither.
+    ///
+    /// A hold or a stop excuses the downtime: the past spells are then forgotten, and so is the tally unless it has
+    /// paged.
     fn end_spell(&mut self, ended: Moment, subject: &SubjectFacts, has_paged: bool) {
-        let seen_spell = self.present.take().filter(|spell| !spell.was_only_unseen);
+        let seen_spell = self.current_spell.take().filter(|spell| !spell.was_only_unseen);
         let is_long_enough = |spell: CurrentSpell| ended.since(spell.began) >= MIN_SPELL;
         if let Some(spell) = seen_spell
             && is_long_enough(spell)
         {
-            self.past.push(PastSpell { began: spell.began, ended, has_paged });
+            self.past_spells.push(PastSpell { began: spell.began, ended, has_paged });
         }
-        self.past.drain(..self.past.len().saturating_sub(MAX_SPELLS));
+        self.past_spells.drain(..self.past_spells.len().saturating_sub(MAX_SPELLS));
 
         let is_excused = subject.is_held || matches!(subject.health, SubjectHealth::Stopped { .. });
-        if is_excused || carried_downtime(&self.past, ended).is_zero() {
-            self.past.clear();
+        if is_excused || carried_downtime(&self.past_spells, ended).is_zero() {
+            self.past_spells.clear();
         }
 
         if is_excused && !has_paged {
@@ -148,24 +161,24 @@ impl Downtime {
             && (is_long_enough(spell) || spell.fault.is_some())
         {
             let ended_ms = spell.up_since.unwrap_or(ended).unix_ms;
-            self.tally = Some(SpellTally::add_spell(self.tally, spell.shown_ms, ended_ms, spell.fault));
+            self.tally = Some(SpellTally::add_spell(self.tally, spell.shown_start_ms, ended_ms, spell.fault));
         }
     }
 
     pub(super) fn has_history(&self) -> bool {
-        !self.past.is_empty() || self.tally.is_some()
+        !self.past_spells.is_empty() || self.tally.is_some()
     }
 
-    /// The spells before the present one, which began at `start`.
+    /// The sum of the bad spells before the present one, which began at `start`. `None` if the subject is not down now.
     pub(super) fn spells_before(&self, start: Moment) -> Option<BadSpells> {
         let tally = self.tally?;
-        let is_earlier = self.present.is_some() && tally.ended_ms <= start.unix_ms;
+        let is_earlier = self.current_spell.is_some() && tally.ended_ms <= start.unix_ms;
         is_earlier.then_some(tally.spells)
     }
 
     /// The start of the present spell.
     pub(super) fn spell_start(&self) -> Option<Moment> {
-        self.present.map(|spell| spell.began.shown_as(spell.shown_ms))
+        self.current_spell.map(|spell| spell.began.with_shown_time(spell.shown_start_ms))
     }
 
     /// Whether the subject has been down for so long that it must page (rule L5). A `grace` that the operator wrote
@@ -174,40 +187,48 @@ impl Downtime {
     /// Earlier spells shorten the wait only while the fault shows. Before that, the page could name no cause. After it,
     /// the subject may be about to work.
     pub(super) fn is_overdue(&self, context: StepContext<'_>, subject: &SubjectFacts) -> bool {
-        let Some(spell) = self.present else { return false };
+        let Some(spell) = self.current_spell else { return false };
         let full_wait = paging_delay(&context.settings.timing);
         let awaits_quorum =
             subject.health == SubjectHealth::Unproven && self.tally.is_some_and(|tally| tally.fault.is_some());
-        let earlier = if awaits_quorum || subject.is_fault_past { &[] } else { &self.past[..] };
+        let earlier = if awaits_quorum || subject.is_fault_past { &[] } else { &self.past_spells[..] };
         let carried_over = carried_downtime(earlier, spell.began);
 
         let min_wait = MIN_WAIT.min(full_wait).min(MAX_CARRIED - carried_over);
         let wait = full_wait.saturating_sub(carried_over).max(min_wait).max(subject.start_grace.unwrap_or_default());
         let is_failing = subject.health == SubjectHealth::Down
-            || (subject.health == SubjectHealth::Unproven && spell.have_agents_reported(context));
+            || (subject.health == SubjectHealth::Unproven && spell.have_agents_had_time_to_report(context));
         is_failing && context.now.since(spell.began) >= wait
     }
 
-    /// The longest time for which the subject has worked within this outage, before its page.
+    /// The longest time for which the subject has worked between two bad spells of this outage. Only the spells since
+    /// the last one that paged count.
     pub(super) fn longest_good_spell(&self) -> Duration {
-        let unpaged = self.past.rsplit(|spell| spell.has_paged).next().unwrap_or_default();
-        let relapses = unpaged.iter().skip(1).map(|spell| spell.began).chain(self.present.map(|spell| spell.began));
+        let unpaged = self.past_spells.rsplit(|spell| spell.has_paged).next().unwrap_or_default();
+        let next_starts =
+            unpaged.iter().skip(1).map(|spell| spell.began).chain(self.current_spell.map(|spell| spell.began));
 
         let mut longest = Duration::ZERO;
-        for (at, (spell, relapse)) in unpaged.iter().zip(relapses).enumerate() {
-            let is_same_outage = !carried_downtime(&unpaged[..=at], relapse).is_zero();
+        for (index, (spell, next_start)) in unpaged.iter().zip(next_starts).enumerate() {
+            let is_same_outage = !carried_downtime(&unpaged[..=index], next_start).is_zero();
             // A bad spell includes the time that its recovery took.
             longest =
-                if is_same_outage { longest.max(relapse.since(spell.ended) + DEFAULT_CALM) } else { Duration::ZERO };
+                if is_same_outage { longest.max(next_start.since(spell.ended) + DEFAULT_CALM) } else { Duration::ZERO };
         }
         longest
     }
 }
 
-/// The length of `spells`, less the good time between them and until `end`.
+/// The downtime that `spells` carry over to `end`: each adds its length, up to [`MAX_CARRIED`], and the good time after
+/// it is subtracted again.
 fn carried_downtime(spells: &[PastSpell], end: Moment) -> Duration {
-    let relapses = spells.iter().skip(1).map(|spell| spell.began).chain([end]);
-    spells.iter().zip(relapses).fold(Duration::ZERO, |sum, (spell, relapse)| {
-        (sum + spell.ended.since(spell.began)).min(MAX_CARRIED).saturating_sub(relapse.since(spell.ended))
-    })
+    let next_starts = spells.iter().skip(1).map(|spell| spell.began).chain([end]);
+
+    let mut carried = Duration::ZERO;
+    for (spell, next_start) in spells.iter().zip(next_starts) {
+        let bad_time = spell.ended.since(spell.began);
+        let good_time = next_start.since(spell.ended);
+        carried = (carried + bad_time).min(MAX_CARRIED).saturating_sub(good_time);
+    }
+    carried
 }

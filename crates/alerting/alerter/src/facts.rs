@@ -30,26 +30,26 @@ pub struct AlerterFacts<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
     /// The problems of the node's list that may page, most severe first. An undelivered page is one of them.
-    pub listed: Vec<ListedProblem>,
+    pub listed_problems: Vec<ListedProblem>,
     /// Whether the list may still lack problems, because the warden has just started.
     pub is_starting: bool,
     /// The value of `page_severities`, which can change while the warden runs.
     pub has_severities: bool,
     /// The personas that the configuration keeps stopped.
-    pub turned_off: BTreeSet<String>,
+    pub turned_off_personas: BTreeSet<String>,
     /// The open alerts about warnings that no quorum of agents has ruled out.
-    pub unchecked: BTreeSet<Topic>,
+    pub unchecked_warnings: BTreeSet<Topic>,
     /// The latest error line of each crashed unit or failing persona, by subject.
     pub error_lines: BTreeMap<String, ErrorDigest>,
     /// A digest of the models' answers, for each open alert that has any.
     pub diagnoses: BTreeMap<Topic, u64>,
     /// `None` until a new warden has checked the disks.
-    pub disks: Option<DiskUse>,
+    pub disks: Option<DiskDependencies>,
 }
 
 /// What depends on which file system. Each is named by its mount point, like the key of `disk_full`.
 #[derive(Clone, Debug, Default)]
-pub struct DiskUse {
+pub struct DiskDependencies {
     pub journal: Option<String>,
     /// The file systems whose lack of space makes the kubelet evict pods.
     pub kubelet: BTreeSet<String>,
@@ -66,8 +66,8 @@ pub struct ListedProblem {
     pub subject: Option<String>,
     /// Distinguishes it from other problems with the same cause.
     pub key: Option<String>,
-    /// What it is about now, such as files or units. An additional part counts as a change.
-    pub parts: Vec<String>,
+    /// What it is about now, such as files or units. An additional item counts as a change.
+    pub affected_items: Vec<String>,
     pub is_error: bool,
     /// When it began, in Unix milliseconds.
     pub since_ms: Option<u64>,

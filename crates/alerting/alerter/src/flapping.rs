@@ -35,6 +35,8 @@ pub(super) struct CalmPeriod {
 }
 
 impl CalmPeriod {
+    /// Whether a problem that has been over since `over_since` may now be resolved. Its subject must also have
+    /// outlasted the runs of its crash loop, and a job must have had enough good runs.
     pub(super) fn has_passed(
         self,
         context: StepContext<'_>,
@@ -46,10 +48,12 @@ impl CalmPeriod {
         }
 
         let Some(subject) = subject else { return true };
-        context.has_run_for(subject, self.loop_run.saturating_mul(UPTIME_FACTOR)) && self.good_runs.are_enough(subject)
+        context.has_run_for(subject, self.loop_run.saturating_mul(UPTIME_FACTOR))
+            && self.good_runs.are_enough_to_resolve(subject)
     }
 }
 
+/// One resolved page: when it was resolved, its fault, and how long the problem had to be over first.
 #[derive(Clone, Debug)]
 pub(super) struct Resolution {
     pub(super) at: Moment,
@@ -62,6 +66,7 @@ pub(super) struct Resolution {
 pub(super) struct RecentResolutions(pub(super) Vec<Resolution>);
 
 impl RecentResolutions {
+    /// Records a resolution at the present time, and forgets those that are older than `page_interval`.
     pub(super) fn record(&mut self, context: StepContext<'_>, fault: Option<Fault>, calm: Duration) {
         self.0.retain(|earlier| context.now.since(earlier.at) < context.page_interval());
         self.0.push(Resolution { at: context.now, fault, calm: calm.max(DEFAULT_CALM) });
@@ -72,14 +77,16 @@ impl RecentResolutions {
         self.0.last().is_some_and(|last| context.now.since(last.at) < context.page_interval())
     }
 
-    /// How long a problem that pages now must be over before it is resolved.
+    /// How long a problem that pages now must be over before it is resolved. The time grows if the same `fault` was
+    /// resolved within `page_interval`.
     pub(super) fn calm_time(&self, context: StepContext<'_>, fault: Option<Fault>) -> Duration {
         let recent = || self.0.iter().filter(|earlier| context.now.since(earlier.at) < context.page_interval());
-        let is_return = |earlier: &&Resolution| match earlier.fault.zip(fault) {
-            _ if recent().count() >= MAX_DISTINCT_RESOLUTIONS => true,
+        let has_same_fault = |earlier: &Resolution| match earlier.fault.zip(fault) {
             Some((earlier, fault)) => !earlier.differs_from(fault),
             None => earlier.fault == fault,
         };
+        let is_every_fault_a_return = recent().count() >= MAX_DISTINCT_RESOLUTIONS;
+        let is_return = |earlier: &&Resolution| is_every_fault_a_return || has_same_fault(earlier);
 
         match recent().filter(is_return).map(|earlier| earlier.calm).max() {
             Some(longest) => longest.saturating_mul(CALM_GROWTH_FACTOR).min(context.page_interval().max(DEFAULT_CALM)),

@@ -36,6 +36,7 @@ enum DiskReport<'a> {
 }
 
 impl<'a> DiskReport<'a> {
+    /// How the page on `topic` reports a full disk. `None` if a full disk cannot be behind it.
     fn from_topic(context: StepContext<'_>, topic: &'a Topic) -> Option<Self> {
         let subject = topic.subject.as_deref();
         let is_k3s = |name| context.facts.warden.subject(name).is_some_and(|facts| facts.kind == SubjectKind::K3s);
@@ -61,10 +62,10 @@ impl<'a> DiskReport<'a> {
     fn may_be_due_to(self, context: StepContext<'_>, mount_point: &str) -> bool {
         let Some(disks) = &context.facts.node.disks else { return true };
         match self {
-            Self::Full(own) | Self::Low(own) => own == mount_point,
+            Self::Full(reported) | Self::Low(reported) => reported == mount_point,
             Self::Journal => disks.journal.as_deref() == Some(mount_point),
             Self::K3sBlocked(name) | Self::Persona(name) => {
-                disks.subjects.get(name).is_some_and(|own| own.contains(mount_point))
+                disks.subjects.get(name).is_some_and(|mount_points| mount_points.contains(mount_point))
             }
             Self::Pressure => disks.kubelet.contains(mount_point),
             Self::EvictionNear(key) => key == mount_point || key.starts_with(&format!("{mount_point} ")),
@@ -84,12 +85,12 @@ impl<'a> DiskReport<'a> {
                 let is_full = |topic: &Topic| {
                     topic.known_cause() == Some(PageCause::DiskFull) && topic.reason.as_deref() == Some(mount_point)
                 };
-                let is_listed_as_full = node.listed.iter().any(|listed| is_full(&listed.topic));
+                let is_listed_as_full = node.listed_problems.iter().any(|listed| is_full(&listed.topic));
                 is_listed_as_full.then_some(mount_point)
             }
             Self::K3sBlocked(name) => {
-                let own = node.disks.as_ref()?.subjects.get(name).filter(|own| own.len() == 1)?;
-                own.first().map(String::as_str)
+                let mount_points = node.disks.as_ref()?.subjects.get(name)?;
+                if mount_points.len() == 1 { mount_points.first().map(String::as_str) } else { None }
             }
             Self::Low(_) | Self::Persona(_) | Self::Pressure | Self::EvictionNear(_) => None,
         }

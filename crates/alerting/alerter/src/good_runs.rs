@@ -41,7 +41,7 @@ impl GoodRuns {
     }
 
     /// Whether the page may resolve. A job that its condition skips has no further runs to wait for.
-    pub(super) fn are_enough(self, subject: &SubjectFacts) -> bool {
+    pub(super) fn are_enough_to_resolve(self, subject: &SubjectFacts) -> bool {
         let expects_runs = subject.runs.is_job() && !subject.runs.is_skipped();
         !expects_runs || !self.has_relapsed || self.count >= RUNS_AFTER_RELAPSE
     }

@@ -47,6 +47,7 @@ pub(super) struct Alert {
     pub(super) over_since: Option<Moment>,
 }
 
+/// One problem from its first sign to its resolved notice: its waits, its open alerts and what they have said.
 #[derive(Clone, Debug)]
 pub(super) struct AlertGroup {
     /// When the problem began. While an alert is open, neither a hold nor a stop changes it.
@@ -59,12 +60,12 @@ pub(super) struct AlertGroup {
     pub(super) alerts: Vec<Alert>,
     pub(super) history: PageHistory,
     /// When the last alerts were resolved, and their topics.
-    pub(super) resolved: Option<(Moment, Vec<Topic>)>,
+    pub(super) last_resolved: Option<(Moment, Vec<Topic>)>,
     waits: ConditionWaits,
     pub(super) calm: CalmPeriod,
-    pub(super) flapping: RecentResolutions,
+    pub(super) recent_resolutions: RecentResolutions,
     /// When a cause that pages only once a day last did so, until that day is over.
-    pub(super) daily_page: Option<Moment>,
+    pub(super) daily_page_at: Option<Moment>,
 }
 
 impl AlertGroup {
@@ -75,15 +76,15 @@ impl AlertGroup {
             downtime: Downtime::default(),
             alerts: Vec::new(),
             history: PageHistory::default(),
-            resolved: None,
+            last_resolved: None,
             waits: ConditionWaits::new(now),
             calm: CalmPeriod::default(),
-            flapping: RecentResolutions::default(),
-            daily_page: None,
+            recent_resolutions: RecentResolutions::default(),
+            daily_page_at: None,
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn has_open_alert(&self) -> bool {
         !self.alerts.is_empty()
     }
 
@@ -92,22 +93,24 @@ impl AlertGroup {
         self.alerts.iter().any(|alert| alert.over_since.is_some())
     }
 
-    pub(super) fn paged_at(&self) -> Option<Moment> {
+    pub(super) fn last_paged_at(&self) -> Option<Moment> {
         self.alerts.last().map(|alert| alert.paged_at)
     }
 
     /// Whether the group has a page that is still being repeated. That ends once the repeat is overdue by
     /// `page_interval`, as during a hold.
     pub(super) fn is_page_current(&self, context: StepContext<'_>) -> bool {
-        let life = self.history.repeat_after.max(context.page_interval()).saturating_add(context.page_interval());
-        self.paged_at().is_some_and(|at| context.now.since(at) < life)
+        let current_for =
+            self.history.repeat_after.max(context.page_interval()).saturating_add(context.page_interval());
+        self.last_paged_at().is_some_and(|at| context.now.since(at) < current_for)
     }
 
     /// Whether its last page was about a subject that did not work.
-    pub(super) fn is_outage(&self) -> bool {
-        self.history.trouble.is_outage
+    pub(super) fn has_paged_for_outage(&self) -> bool {
+        self.history.paged_trouble.is_outage
     }
 
+    /// How long the problem had lasted at the last step. `None` if there is no problem now.
     pub(super) fn age(&self) -> Option<Duration> {
         Some(self.waits.counted_at.since(self.since?))
     }
@@ -119,11 +122,12 @@ impl AlertGroup {
 
     /// Whether the group is open, waits to page, or remembers anything that affects a later page.
     pub(super) fn is_worth_keeping(&self, context: StepContext<'_>) -> bool {
-        let has_aftermath =
-            self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.page_interval());
-        let may_return =
-            self.downtime.has_history() || self.flapping.was_resolved_recently(context) || self.daily_page.is_some();
-        self.is_open() || self.since.is_some() || !self.waits.is_empty() || has_aftermath || may_return
+        let may_still_inhibit =
+            self.last_resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.page_interval());
+        let may_return = self.downtime.has_history()
+            || self.recent_resolutions.was_resolved_recently(context)
+            || self.daily_page_at.is_some();
+        self.has_open_alert() || self.since.is_some() || !self.waits.is_empty() || may_still_inhibit || may_return
     }
 
     /// When the problem began, if that was before this warden started.
@@ -164,34 +168,38 @@ impl AlertGroup {
             self.track_error_line(context, subject);
         }
 
-        self.daily_page.take_if(|at| context.now.since(*at) >= DAY);
-        notices.extend(self.resolve(context, conditions, subject));
+        self.daily_page_at.take_if(|at| context.now.since(*at) >= DAY);
+        notices.extend(self.resolve_ended_alerts(context, conditions, subject));
         notices.extend(self.page_if_due(context, conditions, subject).map(Notice::Page));
-        notices.extend(self.diagnosis_update(context));
+        notices.extend(self.take_diagnosis_update(context));
     }
 
-    /// Updates the start of a subject's outage, and what the subject must show before its page is resolved.
+    /// Updates when the subject's outage began, and what the subject must show before its page is resolved: a run that
+    /// outlasts those of its crash loop, or a job's good runs.
     fn track_subject(&mut self, context: StepContext<'_>, subject: &SubjectFacts) {
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
-        let has_worked =
-            (subject.recoveries > 0 || context.has_run_for(subject, DEFAULT_CALM)) && !subject.runs.awaits_good_run();
-        if subject.health == SubjectHealth::Works && has_worked && self.since.take().is_some() {
+        let has_worked = (subject.recovery_count > 0 || context.has_run_for(subject, DEFAULT_CALM))
+            && !subject.runs.awaits_good_run();
+        let has_recovered = subject.health == SubjectHealth::Works && has_worked;
+        if has_recovered && self.since.is_some() {
+            self.since = None;
             self.history.end_outage();
         }
 
         self.calm.loop_run = match subject.runs.crash_loop_run_time() {
             Some(loop_run) => loop_run,
-            None if self.is_open() => self.calm.loop_run,
+            None if self.has_open_alert() => self.calm.loop_run,
             None => Duration::ZERO,
         };
-        if self.is_open() {
+        if self.has_open_alert() {
             self.calm.good_runs.update(subject);
         }
 
+        // An open alert, or a stop by a repair step, keeps the start that is already known.
         let start = self.downtime.spell_start();
         let is_stopped_by_repair =
-            matches!(subject.health, SubjectHealth::Stopped { .. }) && subject.next != NextAction::Nothing;
-        self.since = if self.is_open() || is_stopped_by_repair { self.since.or(start) } else { start };
+            matches!(subject.health, SubjectHealth::Stopped { .. }) && subject.next_action != NextAction::Nothing;
+        self.since = if self.has_open_alert() || is_stopped_by_repair { self.since.or(start) } else { start };
     }
 
     /// Passes the subject's latest error line to the page history.
@@ -200,11 +208,11 @@ impl AlertGroup {
     /// setting.
     fn track_error_line(&mut self, context: StepContext<'_>, subject: &SubjectFacts) {
         let Some(line) = context.facts.node.error_lines.get(subject.name.as_str()) else { return };
-        let has_returned = self.paged_at().is_some_and(|at| at.is_before(self.began()));
+        let has_returned = self.last_paged_at().is_some_and(|at| at.is_before(self.began()));
         let names_setting = subject.fault.is_some_and(|fault| fault.reason == Reason::Setup);
 
         let may_be_news = subject.kind == SubjectKind::Unit || has_returned || names_setting;
-        self.history.lines.observe(*line, may_be_news);
+        self.history.error_lines.observe(*line, may_be_news);
     }
 
     /// Updates the start and the end of a problem that is not a subject's outage.
@@ -216,7 +224,7 @@ impl AlertGroup {
             // What an earlier warden saw may take a while to be listed again.
             let may_return =
                 self.inherited_start(context).is_some() && context.now.since(context.started) < CATCH_UP_TIME;
-            if !self.is_open() && self.waits.is_empty() && !may_return {
+            if !self.has_open_alert() && self.waits.is_empty() && !may_return {
                 self.since = None;
             }
             return;
@@ -225,27 +233,29 @@ impl AlertGroup {
         self.ending_since_ms =
             if condition.is_ending { Some(self.ending_since_ms.unwrap_or(context.now.unix_ms)) } else { None };
 
+        // A problem that returns before its alert is resolved gets a new start.
         let has_returned = self.has_ended_alert();
-        let known = if has_returned { context.now } else { self.since.unwrap_or(context.now) };
-        self.since = Some(condition.since.map_or(known, |stated| known.earlier(stated)));
+        let first_seen = if has_returned { context.now } else { self.since.unwrap_or(context.now) };
+        self.since = Some(condition.since.map_or(first_seen, |stated| first_seen.earlier(stated)));
     }
 
-    /// Resolves the alerts that are over, once all of them have been so for long enough.
-    fn resolve(
+    /// Notes which alerts are over. Once all of those have been over for their calm time, and the subject works,
+    /// removes them and returns their resolved notice. The group is reset if no alert is left.
+    fn resolve_ended_alerts(
         &mut self,
         context: StepContext<'_>,
         conditions: &[Condition],
         subject: Option<&SubjectFacts>,
     ) -> Option<Notice> {
         let now = context.now;
-        let is_under_pressure = self.alerts.iter().any(|alert| disk_pressure::keeps_alert_open(context, &alert.topic));
-        if is_under_pressure {
+        let has_disk_pressure = self.alerts.iter().any(|alert| disk_pressure::keeps_alert_open(context, &alert.topic));
+        if has_disk_pressure {
             self.calm.at_least = self.calm.at_least.max(disk_pressure::SETTLING_TIME);
         }
 
         for alert in &mut self.alerts {
             let is_present = conditions.iter().any(|condition| condition.topic == alert.topic && !condition.is_event);
-            let is_over = !is_present && !is_under_pressure && conditions::has_ended(context, &alert.topic);
+            let is_over = !is_present && !has_disk_pressure && conditions::has_problem_ended(context, &alert.topic);
             alert.over_since = if is_over { Some(alert.over_since.unwrap_or(now)) } else { None };
         }
 
@@ -261,21 +271,27 @@ impl AlertGroup {
 
         let topics: Vec<_> =
             self.alerts.extract_if(.., |alert| alert.over_since.is_some()).map(|alert| alert.topic).collect();
-        self.resolved = Some((now, topics.clone()));
+        self.last_resolved = Some((now, topics.clone()));
         let spells = self.downtime.tally.and_then(SpellTally::spells_if_several);
-        if !self.is_open() {
+        if !self.has_open_alert() {
             self.since = None;
             self.downtime.tally = None;
             self.waits.forget(&topics);
-            self.flapping.record(context, self.history.trouble.fault, std::mem::take(&mut self.calm).for_returns);
+            self.recent_resolutions.record(
+                context,
+                self.history.paged_trouble.fault,
+                std::mem::take(&mut self.calm).for_returns,
+            );
             self.history.close(conditions);
         }
         Some(Notice::Resolved { topics, ended_ms: self.ending_since_ms.take().unwrap_or(ended_ms), spells })
     }
 
-    fn is_due(&self, condition: &Condition) -> bool {
+    /// Whether `condition` may page now: its wait is over, it is not silenced, and it is not an event that has paged
+    /// before.
+    fn is_due_to_page(&self, condition: &Condition) -> bool {
         let is_ready = match condition.readiness {
-            Readiness::AfterWait => self.waits.is_over(&condition.topic),
+            Readiness::AfterWait => self.waits.is_wait_over(&condition.topic),
             Readiness::Due => true,
             Readiness::NotYet => false,
         };
@@ -293,28 +309,28 @@ impl AlertGroup {
         let (trigger, condition) = self.choose_page(context, conditions)?;
         self.history.record_page(context, trigger, condition, conditions);
         if matches!(trigger, PageTrigger::First | PageTrigger::Changed) {
-            self.calm.for_returns = self.flapping.calm_time(context, self.history.trouble.fault);
+            self.calm.for_returns = self.recent_resolutions.calm_time(context, self.history.paged_trouble.fault);
         }
         if trigger == PageTrigger::First {
             self.calm.at_least = self.downtime.longest_good_spell().saturating_mul(UPTIME_FACTOR);
-            self.calm.good_runs = GoodRuns::new(self.flapping.was_resolved_recently(context));
+            self.calm.good_runs = GoodRuns::new(self.recent_resolutions.was_resolved_recently(context));
         }
-        self.daily_page = rule_selector(&condition.topic).is_once_a_day().then_some(now);
+        self.daily_page_at = rule_selector(&condition.topic).is_once_a_day().then_some(now);
 
         // A repeat or a new error line reuses the open alert's topic, even if the repair has moved on since.
         let is_same_alert = matches!(trigger, PageTrigger::Repeat | PageTrigger::ErrorLine);
-        let lasting = self.alerts.iter().rfind(|alert| is_same_alert && alert.over_since.is_none());
-        let topic = lasting.map_or(&condition.topic, |alert| &alert.topic).clone();
+        let reused_alert = self.alerts.iter().rfind(|alert| is_same_alert && alert.over_since.is_none());
+        let topic = reused_alert.map_or(&condition.topic, |alert| &alert.topic).clone();
 
         // An open alert stays critical, because Alertmanager would take another severity for another alert.
-        let earlier = self.alerts.extract_if(.., |alert| alert.topic == topic).next();
-        let severity = earlier.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
+        let replaced = self.alerts.extract_if(.., |alert| alert.topic == topic).next();
+        let severity = replaced.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
         self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
         let since = self.began();
         let is_only_noticed = match subject {
-            Some(_) => self.downtime.present.map_or(self.since.is_none(), |spell| spell.is_only_noticed),
+            Some(_) => self.downtime.current_spell.map_or(self.since.is_none(), |spell| spell.is_only_noticed),
             None => !condition.is_start_known,
         };
         if subject.is_none_or(|subject| !matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)) {
@@ -323,30 +339,31 @@ impl AlertGroup {
         let earlier = self.downtime.spells_before(since);
         Some(DuePage {
             topic,
-            why: trigger,
+            trigger,
             severity,
             since_ms: since.unix_ms,
             is_only_noticed,
-            earlier,
+            earlier_spells: earlier,
             needs_person: condition.needs_person,
         })
     }
 
-    /// The condition that pages now, if any, and why.
+    /// The condition that pages now, if any, and why. Without an open alert, that is the first one that is due. With
+    /// one, it takes news, a higher severity, or the time for a reminder.
     fn choose_page<'a>(
         &self,
         context: StepContext<'_>,
         conditions: &'a [Condition],
     ) -> Option<(PageTrigger, &'a Condition)> {
-        if self.daily_page.is_some() {
+        if self.daily_page_at.is_some() {
             return None;
         }
 
-        let due = || conditions.iter().filter(|condition| self.is_due(condition));
-        let first = due().next()?;
-        let Some(last) = self.alerts.last() else { return Some((PageTrigger::First, first)) };
+        let due_conditions = || conditions.iter().filter(|condition| self.is_due_to_page(condition));
+        let first_due = due_conditions().next()?;
+        let Some(last_alert) = self.alerts.last() else { return Some((PageTrigger::First, first_due)) };
 
-        for condition in due() {
+        for condition in due_conditions() {
             if let Some(trigger) = self.history.news_trigger(context, condition) {
                 return Some((trigger, condition));
             }
@@ -357,10 +374,10 @@ impl AlertGroup {
 
         // Delay the reminder while a change is about to become news. The reminder would count as the page about that
         // change, but it is not sent if the alert is acknowledged.
-        let delay = if self.history.has_untold_change() { context.cap_wait(MIN_FAULT_AGE) } else { Duration::ZERO };
-        let wait = first.rule.repeat.interval_after(self.history.reminders).saturating_add(delay);
-        let is_repeat_due = context.now.since(last.paged_at) >= wait;
-        is_repeat_due.then_some((PageTrigger::Repeat, first))
+        let delay = if self.history.has_unpaged_change() { context.cap_wait(MIN_FAULT_AGE) } else { Duration::ZERO };
+        let wait = first_due.rule.repeat.interval_after(self.history.reminders).saturating_add(delay);
+        let is_repeat_due = context.now.since(last_alert.paged_at) >= wait;
+        is_repeat_due.then_some((PageTrigger::Repeat, first_due))
     }
 
     /// Whether `condition` is more severe than every open alert, and has lasted long enough to be news.
@@ -370,7 +387,7 @@ impl AlertGroup {
     }
 
     /// The notice that the models' answers have changed. It is sent once, for the newest alert that has answers.
-    fn diagnosis_update(&mut self, context: StepContext<'_>) -> Option<Notice> {
+    fn take_diagnosis_update(&mut self, context: StepContext<'_>) -> Option<Notice> {
         let diagnoses = &context.facts.node.diagnoses;
         let (topic, digest) = self.alerts.iter().rev().find_map(|alert| diagnoses.get_key_value(&alert.topic))?;
         if self.history.diagnosis == Some(*digest) {

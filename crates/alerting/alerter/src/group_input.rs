@@ -16,19 +16,20 @@ pub(super) struct GroupInput<'a> {
 }
 
 /// Returns the input of each group that exists or that the facts call for. It also updates each subject's downtime.
-pub(super) fn group_inputs<'a>(
+pub(super) fn prepare_group_inputs<'a>(
     context: StepContext<'a>,
     groups: &mut BTreeMap<GroupKey, AlertGroup>,
 ) -> Vec<GroupInput<'a>> {
-    let mut all: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
+    let mut inputs: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
     for condition in node_conditions(context) {
-        let (conditions, _) = all.entry(GroupKey::Problem(condition.topic.clone())).or_default();
+        let (conditions, _) = inputs.entry(GroupKey::Problem(condition.topic.clone())).or_default();
+        // Of several conditions with one topic, only the first counts.
         if conditions.is_empty() {
             conditions.push(condition);
         }
     }
 
-    for subject in context.subjects() {
+    for subject in context.enabled_subjects() {
         let key = GroupKey::Subject(subject.name.to_string());
         if subject.outage.is_some() {
             groups.entry(key.clone()).or_insert_with(|| AlertGroup::new(context.now));
@@ -41,8 +42,8 @@ pub(super) fn group_inputs<'a>(
         let is_overdue = downtime.is_some_and(|downtime| downtime.is_overdue(context, subject));
         let conditions = subject_conditions(context, subject, downtime.and_then(Downtime::spell_start), is_overdue);
         if downtime.is_some() || !conditions.is_empty() {
-            all.insert(key, (conditions, Some(subject)));
+            inputs.insert(key, (conditions, Some(subject)));
         }
     }
-    all.into_iter().map(|(key, (conditions, subject))| GroupInput { key, conditions, subject }).collect()
+    inputs.into_iter().map(|(key, (conditions, subject))| GroupInput { key, conditions, subject }).collect()
 }

@@ -37,55 +37,59 @@ pub(super) fn step_order(input: &GroupInput<'_>) -> u8 {
     }
 }
 
-/// Gives each of the node's problems a head start: the time for which its effects have waited for their first pages.
-pub(super) fn share_waits(
+/// Shortens the wait of each problem of the node by the longest time for which one of its effects has waited for a
+/// first page. A cause that is noticed late thus still pages first, and inhibits its effects.
+pub(super) fn give_causes_head_start(
     context: StepContext<'_>,
     inputs: &mut [GroupInput<'_>],
     groups: &BTreeMap<GroupKey, AlertGroup>,
 ) {
-    let mut waiting = Vec::new();
+    let mut waiting_effects = Vec::new();
     for GroupInput { key, conditions, .. } in inputs.iter() {
-        let Some(group) = groups.get(key).filter(|group| !group.is_open()) else { continue };
+        let Some(group) = groups.get(key).filter(|group| !group.has_open_alert()) else { continue };
         let age = context.now.since(group.began());
-        waiting.extend(conditions.iter().filter(|effect| !effect.is_silenced).map(|effect| (effect.clone(), age)));
+        waiting_effects
+            .extend(conditions.iter().filter(|effect| !effect.is_silenced).map(|effect| (effect.clone(), age)));
     }
 
-    let unpaged = AlertGroup::new(context.now);
+    let empty_group = AlertGroup::new(context.now);
     let problems = inputs.iter_mut().filter(|input| matches!(input.key, GroupKey::Problem(_)));
     for cause in problems.flat_map(|problem| &mut problem.conditions) {
-        let effects =
-            waiting.iter().filter(|(effect, _)| inhibition_time(context, &unpaged, &cause.topic, effect).is_some());
+        let effects = waiting_effects
+            .iter()
+            .filter(|(effect, _)| inhibition_time(context, &empty_group, &cause.topic, effect).is_some());
         let longest = effects.map(|(_, age)| *age).max().unwrap_or_default();
         cause.head_start = longest.min(cause.rule.wait.saturating_sub(DEFAULT_CALM));
     }
 }
 
-/// Whether an open or recently resolved page of another group covers `condition`. `began` is the start of the outage
-/// that `condition` belongs to.
+/// Whether an open or recently resolved page of another group covers `condition`, so that it needs no page of its own.
 pub(super) fn is_inhibited<'a>(
     context: StepContext<'_>,
     condition: &Condition,
-    began: Moment,
-    mut others: impl Iterator<Item = &'a AlertGroup>,
+    outage_start: Moment,
+    mut other_groups: impl Iterator<Item = &'a AlertGroup>,
 ) -> bool {
     let is_disk_block = full_disks::is_blocked_by_full_disk(&condition.topic);
 
-    others.any(|group| {
+    other_groups.any(|group| {
         let inhibits_for = |source| inhibition_time(context, group, source, condition);
         if group.is_page_current(context) && group.alerts.iter().any(|alert| inhibits_for(&alert.topic).is_some()) {
             return true;
         }
 
-        let Some((resolved_at, topics)) = &group.resolved else { return false };
+        let Some((resolved_at, topics)) = &group.last_resolved else { return false };
         // A block that began after the resolution has a cause of its own. That is certain only if this warden saw the
         // resolution, because a new warden may date an old block from its own start.
-        let is_new_block = is_disk_block && context.started.is_before(*resolved_at) && resolved_at.is_before(began);
+        let is_new_block =
+            is_disk_block && context.started.is_before(*resolved_at) && resolved_at.is_before(outage_start);
         let resolved_for = context.now.since(*resolved_at);
         !is_new_block && topics.iter().filter_map(inhibits_for).any(|time| resolved_for < context.cap_wait(time))
     })
 }
 
-/// For how long after its resolution the alert `source` of `group` inhibits `target`. `None` if it never does.
+/// For how long after its resolution the alert `source` of `group` suppresses the page for `target`, which is one of
+/// its effects. Zero means only while the alert is open, and `None` means never.
 fn inhibition_time(
     context: StepContext<'_>,
     group: &AlertGroup,
@@ -93,7 +97,7 @@ fn inhibition_time(
     target: &Condition,
 ) -> Option<Duration> {
     if let Some(usual) = full_disks::inhibition_time(context, source, &target.topic) {
-        let resolved_at = group.resolved.as_ref().map(|(at, _)| *at);
+        let resolved_at = group.last_resolved.as_ref().map(|(at, _)| *at);
         // After a reboot, old evictions are dated from when k3s lists them again.
         let may_be_older = |since: Moment| since.since(context.started) < PRESSURE_AFTERMATH;
         let was_covered =
@@ -106,15 +110,19 @@ fn inhibition_time(
     let effect = target.topic.known_cause()?;
     let is_same_subject = source.subject.is_some() && source.subject == target.subject_name;
     let is_outage = is_same_subject
-        && group.is_outage()
+        && group.has_paged_for_outage()
         && RuleSelector::new(cause, true).end_evidence() == EndEvidence::SubjectWorks;
-    let is_node_warning = target.rule.end == EndEvidence::Checked && target.topic.subject.is_none();
+    let is_node_warning = target.rule.end_evidence == EndEvidence::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
     let stops_pods = is_outage || cause == PageCause::NodeCondition || full_disks::is_kubelets_disk(context, source);
 
+    if target.topic.is_about_sandboxes() && stops_pods {
+        return Some(SANDBOXES_AFTERMATH);
+    }
+
+    // An empty arm inhibits `target` only while `source` is open.
     match (cause, effect) {
-        _ if target.topic.is_about_sandboxes() && stops_pods => return Some(SANDBOXES_AFTERMATH),
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
@@ -124,12 +132,13 @@ fn inhibition_time(
         (PageCause::FleetStale, PageCause::K3sPeer) if may_be_missing_node(context, target) => {
             return Some(K3S_AFTERMATH);
         }
+        // An outage of k3s explains every warning about its node.
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
         (_, PageCause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
             let listed_at = target.since?;
-            let paged_at = group.paged_at()?;
+            let paged_at = group.last_paged_at()?;
             if paged_at.is_before(listed_at) {
                 return None;
             }

@@ -34,7 +34,7 @@ mod spells;
 mod time;
 mod waits;
 
-pub use facts::{AlerterFacts, AlerterSettings, DiskUse, ErrorDigest, ListedProblem, NodeFacts};
+pub use facts::{AlerterFacts, AlerterSettings, DiskDependencies, ErrorDigest, ListedProblem, NodeFacts};
 pub use memory::{AlerterMemory, OpenAlert};
 pub use notice::{DuePage, Notice, PageSeverity, PageTrigger, Topic};
 pub use spells::BadSpells;
@@ -46,6 +46,7 @@ use std::collections::BTreeMap;
 use time::Moment;
 use zeta_bft_core::protocol::warden::PageCause;
 
+/// Decides when each problem pages, repeats and resolves. It does no I/O.
 #[derive(Clone, Debug)]
 pub struct Alerter {
     settings: AlerterSettings,
@@ -63,14 +64,14 @@ impl Alerter {
     pub fn step(&mut self, now: ClockReading, facts: AlerterFacts<'_>) -> Vec<Notice> {
         let now = Moment::from(now);
         let context = conditions::StepContext { now, started: self.started, settings: &self.settings, facts };
-        let mut inputs = group_input::group_inputs(context, &mut self.groups);
+        let mut inputs = group_input::prepare_group_inputs(context, &mut self.groups);
         inputs.sort_by_key(inhibition::step_order);
-        inhibition::share_waits(context, &mut inputs, &self.groups);
+        inhibition::give_causes_head_start(context, &mut inputs, &self.groups);
 
         let mut notices = Vec::new();
         for GroupInput { key, mut conditions, subject } in inputs {
             let mut group = self.groups.remove(&key).unwrap_or_else(|| AlertGroup::new(now));
-            if !group.is_open() {
+            if !group.has_open_alert() {
                 for condition in &mut conditions {
                     condition.is_silenced |=
                         inhibition::is_inhibited(context, condition, group.began(), self.groups.values());
@@ -85,12 +86,13 @@ impl Alerter {
         notices
     }
 
+    /// Collects when each present outage and problem began, and each subject's earlier downtime, for the problem list.
     pub fn problem_starts(&self) -> ProblemStarts {
         let mut starts = ProblemStarts::default();
         for (key, group) in &self.groups {
             if let GroupKey::Subject(name) = key
-                && group.is_open()
-                && group.is_outage()
+                && group.has_open_alert()
+                && group.has_paged_for_outage()
             {
                 starts.open_pages.insert(name.clone(), group.downtime.tally.map(|tally| tally.spells));
             }

@@ -66,7 +66,7 @@ struct SavedGroup {
 }
 
 impl SavedGroup {
-    /// Whether it holds more than a wait.
+    /// Whether the problem has an open or a recently resolved page, and is not only waiting for its first.
     fn has_paged(&self) -> bool {
         self.told.is_some() || self.full_disk.is_some() || !self.resolutions.is_empty() || self.daily_page_ms.is_some()
     }
@@ -117,16 +117,16 @@ impl SavedPages {
         let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
 
         Self {
-            is_outage: history.trouble.is_outage,
-            fault: history.trouble.fault.map(|fault| fault.to_string()),
+            is_outage: history.paged_trouble.is_outage,
+            fault: history.paged_trouble.fault.map(|fault| fault.to_string()),
             needs_person: matches!(history.repairer, Repairer::Person { .. }),
             was_repairing: history.repairer == Repairer::ZetaBft,
-            requests: history.requests.clone(),
-            parts: history.parts.clone(),
-            changes: history.changes.iter().map(save_change).collect(),
+            requests: history.paged_requests.clone(),
+            parts: history.paged_items.clone(),
+            changes: history.recent_changes.iter().map(save_change).collect(),
             changes_in_outage: history.changes_in_outage,
-            quoted_lines: history.lines.quoted.clone(),
-            line_pages: history.lines.pages,
+            quoted_lines: history.error_lines.quoted.clone(),
+            line_pages: history.error_lines.page_count,
             calm,
             reminders: history.reminders,
             repeat_after: history.repeat_after,
@@ -190,7 +190,7 @@ impl AlertGroup {
         };
 
         let since_ms = self.since.map(|since| since.unix_ms);
-        let spell = self.downtime.present;
+        let spell = self.downtime.current_spell;
         let began_ms = spell.map(|spell| spell.began.unix_ms);
         let saved = SavedGroup {
             group: key.clone(),
@@ -198,33 +198,36 @@ impl AlertGroup {
             is_only_noticed: spell.is_some_and(|spell| spell.is_only_noticed),
             was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
             waiting_since_ms: if began_ms < since_ms { began_ms } else { None },
-            spells: self.downtime.past.iter().map(save_spell).collect(),
+            spells: self.downtime.past_spells.iter().map(save_spell).collect(),
             tally: self.downtime.tally,
-            told: self.is_open().then(|| SavedPages::from_history(&self.history, self.calm)),
+            told: self.has_open_alert().then(|| SavedPages::from_history(&self.history, self.calm)),
             full_disk: self.resolved_full_disk(),
-            resolutions: self.flapping.0.iter().map(save_resolution).collect(),
-            daily_page_ms: self.daily_page.map(|at| at.unix_ms),
+            resolutions: self.recent_resolutions.0.iter().map(save_resolution).collect(),
+            daily_page_ms: self.daily_page_at.map(|at| at.unix_ms),
         };
 
-        let has_waited = !self.downtime.past.is_empty() || self.age().is_some_and(|age| age >= MIN_SAVED_WAIT);
+        let has_waited = !self.downtime.past_spells.is_empty() || self.age().is_some_and(|age| age >= MIN_SAVED_WAIT);
         if saved.has_paged() || has_waited { Some(saved) } else { None }
     }
 
+    /// The last resolved alerts as they are saved, if one of them was about a full disk.
     fn resolved_full_disk(&self) -> Option<SavedFullDisk> {
-        let (at, topics) = self.resolved.as_ref().filter(|(_, topics)| topics.iter().any(is_full_disk))?;
+        let (at, topics) = self.last_resolved.as_ref().filter(|(_, topics)| topics.iter().any(is_full_disk))?;
         Some(SavedFullDisk { resolved_ms: at.unix_ms, topics: topics.clone() })
     }
 
+    /// Takes over the start of the problem from an earlier warden. The present bad spell then begins at that time too.
     fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
         self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
-        self.downtime.present = self.since.map(|since| CurrentSpell::new(since, since.unix_ms, false));
+        self.downtime.current_spell = self.since.map(|since| CurrentSpell::new(since, since.unix_ms, false));
     }
 
+    /// Adds an alert that an earlier warden left open, with what its page has told the operator.
     fn adopt_alert(&mut self, now: Moment, open: OpenAlert) {
         // A page about an earlier outage may still be open.
         self.inherit_start(now, open.since_ms.max(self.since.map(|since| since.unix_ms)));
-        self.history.resume(now);
-        self.history.trouble.is_outage |= open.is_outage;
+        self.history.await_quoted_error_line(now);
+        self.history.paged_trouble.is_outage |= open.is_outage;
         self.history.repairer = if open.needs_person { Repairer::Person { round: 0 } } else { Repairer::Undecided };
         self.history.diagnosis = open.diagnosis.or(self.history.diagnosis);
 
@@ -232,9 +235,11 @@ impl AlertGroup {
         self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
     }
 
+    /// Restores what an earlier warden saved of this group. Its page history is restored only if an alert is still
+    /// open.
     fn restore(&mut self, now: Moment, saved: SavedGroup) {
         self.inherit_start(now, saved.since_ms);
-        if let Some(spell) = &mut self.downtime.present {
+        if let Some(spell) = &mut self.downtime.current_spell {
             spell.is_only_noticed = saved.is_only_noticed;
             spell.was_only_unseen = saved.was_only_unseen;
             spell.began = saved.waiting_since_ms.map_or(spell.began, |began_ms| now.at_unix_ms(began_ms));
@@ -246,19 +251,19 @@ impl AlertGroup {
             ended: now.at_unix_ms(ended_ms),
             has_paged,
         };
-        self.downtime.past = saved.spells.into_iter().map(restore_spell).collect();
+        self.downtime.past_spells = saved.spells.into_iter().map(restore_spell).collect();
         self.downtime.tally = saved.tally;
-        self.resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
+        self.last_resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
 
         let restore_resolution = |SavedResolution { at_ms, fault, calm }| Resolution {
             at: now.at_unix_ms(at_ms),
             fault: fault.as_deref().and_then(Fault::parse),
             calm,
         };
-        self.flapping = RecentResolutions(saved.resolutions.into_iter().map(restore_resolution).collect());
-        self.daily_page = saved.daily_page_ms.map(|at_ms| now.at_unix_ms(at_ms));
+        self.recent_resolutions = RecentResolutions(saved.resolutions.into_iter().map(restore_resolution).collect());
+        self.daily_page_at = saved.daily_page_ms.map(|at_ms| now.at_unix_ms(at_ms));
 
-        if self.is_open()
+        if self.has_open_alert()
             && let Some(pages) = saved.told
         {
             self.restore_pages(now, pages);
@@ -267,22 +272,22 @@ impl AlertGroup {
 
     fn restore_pages(&mut self, now: Moment, pages: SavedPages) {
         self.calm = pages.calm;
-        self.history.trouble =
+        self.history.paged_trouble =
             SubjectTrouble { is_outage: pages.is_outage, fault: pages.fault.as_deref().and_then(Fault::parse) };
         self.history.repairer = match pages {
             SavedPages { needs_person: true, .. } => Repairer::Person { round: 0 },
             SavedPages { was_repairing: true, .. } => Repairer::ZetaBft,
             _ => Repairer::Undecided,
         };
-        self.history.lines.restore(pages.quoted_lines, pages.line_pages);
-        self.history.requests = pages.requests;
-        self.history.parts = pages.parts;
+        self.history.error_lines.restore(pages.quoted_lines, pages.line_pages);
+        self.history.paged_requests = pages.requests;
+        self.history.paged_items = pages.parts;
         self.history.reminders = pages.reminders;
         self.history.repeat_after = pages.repeat_after;
 
         let restore_change =
             |(fault, at_ms): (Option<String>, u64)| (fault.as_deref().and_then(Fault::parse), now.at_unix_ms(at_ms));
-        self.history.changes = pages.changes.into_iter().map(restore_change).collect();
+        self.history.recent_changes = pages.changes.into_iter().map(restore_change).collect();
         self.history.changes_in_outage = pages.changes_in_outage;
     }
 }

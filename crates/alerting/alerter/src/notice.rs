@@ -50,6 +50,7 @@ closed_set!(
     }
 );
 
+/// What the alerter has decided to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     Page(DuePage),
@@ -68,14 +69,14 @@ pub enum Notice {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DuePage {
     pub topic: Topic,
-    pub why: PageTrigger,
+    pub trigger: PageTrigger,
     pub severity: PageSeverity,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: u64,
     /// Whether that is only when it was first seen.
     pub is_only_noticed: bool,
     /// The subject's bad spells before that, if it comes and goes.
-    pub earlier: Option<BadSpells>,
+    pub earlier_spells: Option<BadSpells>,
     pub needs_person: bool,
 }
 

@@ -36,6 +36,7 @@ pub(super) struct SubjectTrouble {
 }
 
 impl SubjectTrouble {
+    /// Whether this differs enough from `earlier` to page again: it has another fault, or has become an outage.
     fn is_news_after(self, earlier: Self) -> bool {
         let is_other_fault = self.fault.zip(earlier.fault).is_some_and(|(one, other)| one.differs_from(other));
         is_other_fault || (self.is_outage && !earlier.is_outage)
@@ -49,28 +50,30 @@ pub(super) enum Repairer {
     Undecided,
     ZetaBft,
     Person {
+        /// How often the operator had resumed or approved the repairs when the page asked for a person.
         round: u32,
     },
 }
 
+/// What the pages about one problem have said so far, which decides what counts as news.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PageHistory {
     /// What the last page was about.
-    pub(super) trouble: SubjectTrouble,
+    pub(super) paged_trouble: SubjectTrouble,
     pub(super) repairer: Repairer,
-    pub(super) requests: BTreeSet<String>,
-    pub(super) parts: BTreeSet<String>,
+    pub(super) paged_requests: BTreeSet<String>,
+    pub(super) paged_items: BTreeSet<String>,
     pub(super) diagnosis: Option<u64>,
-    pub(super) lines: ErrorLines,
+    pub(super) error_lines: ErrorLines,
     /// The recent first pages and pages about a change, oldest first.
-    pub(super) changes: Vec<(Option<Fault>, Moment)>,
+    pub(super) recent_changes: Vec<(Option<Fault>, Moment)>,
     pub(super) changes_in_outage: usize,
     /// The repeats since the last page that had news.
     pub(super) reminders: u32,
     /// The time from the last page to its repeat. Zero if an earlier release sent that page.
     pub(super) repeat_after: Duration,
     /// The present trouble, and since when it has been the same.
-    seen: Option<(SubjectTrouble, Moment)>,
+    present_trouble: Option<(SubjectTrouble, Moment)>,
     needs_person_since: Option<Moment>,
 }
 
@@ -84,20 +87,24 @@ pub(super) struct ErrorLines {
     latest: Option<ErrorDigest>,
     /// A line that no page has quoted, and that two reads in a row have found.
     unquoted: Option<u64>,
-    pub(super) pages: usize,
+    pub(super) page_count: usize,
 }
 
 impl ErrorLines {
+    /// Takes over the digests of the lines that an earlier warden's pages quoted, and the number of pages about a new
+    /// line.
     pub(super) fn restore(&mut self, quoted: BTreeSet<u64>, pages: usize) {
         if !quoted.is_empty() {
             self.awaited_since = None;
         }
         self.quoted = quoted;
-        self.pages = pages;
+        self.page_count = pages;
     }
 
-    /// Records a read of the error line, as the one that the last page quoted or as a new one that may page. Unless
-    /// `may_be_news`, the line counts as quoted.
+    /// Records one read of the subject's error line. Reads from before the last page are ignored.
+    ///
+    /// The first line after a page counts as the one that it quoted. Another line may page once two reads in a row have
+    /// found it, but only if `may_be_news`. Otherwise it counts as quoted too.
     pub(super) fn observe(&mut self, read: ErrorDigest, may_be_news: bool) {
         let follows_page = match self.awaited_since {
             Some(paged_at) => paged_at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero(),
@@ -108,7 +115,8 @@ impl ErrorLines {
         }
 
         let is_steady = self.latest.replace(read).is_some_and(|previous| previous.digest == read.digest);
-        if self.awaited_since.take().is_some() || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
+        let is_first_after_page = self.awaited_since.take().is_some();
+        if is_first_after_page || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
             self.quoted.insert(read.digest);
         }
 
@@ -118,25 +126,25 @@ impl ErrorLines {
 }
 
 impl PageHistory {
-    /// Continues after a page of an earlier warden.
-    pub(super) fn resume(&mut self, now: Moment) {
-        self.lines.awaited_since = Some(now);
+    /// Lets the next error line that is read count as the one that an earlier warden's page quoted.
+    pub(super) fn await_quoted_error_line(&mut self, now: Moment) {
+        self.error_lines.awaited_since = Some(now);
     }
 
     /// Tracks how long the present trouble, and the need for a person, have lasted.
     pub(super) fn observe(&mut self, now: Moment, trouble: SubjectTrouble, needs_person: bool) {
         let is_same =
             |seen: SubjectTrouble| !trouble.is_news_after(seen) && seen.fault.is_some() == trouble.fault.is_some();
-        let since = match self.seen {
+        let since = match self.present_trouble {
             Some((seen, since)) if is_same(seen) => since,
             _ => now,
         };
-        self.seen = Some((trouble, since));
+        self.present_trouble = Some((trouble, since));
         self.needs_person_since = if needs_person { Some(self.needs_person_since.unwrap_or(now)) } else { None };
 
         // A fault, or its detail, may be learned after its page.
-        if trouble.is_outage && !self.has_changed(trouble) {
-            self.trouble.fault = trouble.fault.or(self.trouble.fault);
+        if trouble.is_outage && !self.differs_from_last_page(trouble) {
+            self.paged_trouble.fault = trouble.fault.or(self.paged_trouble.fault);
         }
     }
 
@@ -144,31 +152,32 @@ impl PageHistory {
     /// still open.
     pub(super) fn end_outage(&mut self) {
         self.changes_in_outage = 0;
-        self.lines.unquoted = None;
+        self.error_lines.unquoted = None;
     }
 
-    /// Forgets what matters only while an alert is open. The request of an event that is still `present` is kept, so
-    /// that it does not page again.
-    pub(super) fn close(&mut self, present: &[Condition]) {
+    /// Forgets what matters only while an alert is open. The request of an event that is still in `conditions` is kept,
+    /// so that it does not page again.
+    pub(super) fn close(&mut self, conditions: &[Condition]) {
         self.end_outage();
-        self.lines = ErrorLines::default();
-        self.requests.retain(|request| {
-            present.iter().any(|condition| condition.is_event && condition.request.as_ref() == Some(request))
+        self.error_lines = ErrorLines::default();
+        self.paged_requests.retain(|request| {
+            conditions.iter().any(|condition| condition.is_event && condition.request.as_ref() == Some(request))
         });
-        self.parts.clear();
+        self.paged_items.clear();
         self.diagnosis = None;
     }
 
-    fn has_changed(&self, trouble: SubjectTrouble) -> bool {
-        trouble.is_news_after(self.trouble)
+    fn differs_from_last_page(&self, trouble: SubjectTrouble) -> bool {
+        trouble.is_news_after(self.paged_trouble)
     }
 
-    pub(super) fn has_untold_change(&self) -> bool {
-        self.seen.is_some_and(|(trouble, _)| self.has_changed(trouble))
+    /// Whether the subject's present trouble differs from what the last page said.
+    pub(super) fn has_unpaged_change(&self) -> bool {
+        self.present_trouble.is_some_and(|(trouble, _)| self.differs_from_last_page(trouble))
     }
 
     pub(super) fn is_new_request(&self, condition: &Condition) -> bool {
-        condition.request.as_ref().is_some_and(|request| !self.requests.contains(request))
+        condition.request.as_ref().is_some_and(|request| !self.paged_requests.contains(request))
     }
 
     /// Whether a page for this condition would ask for a person, or take back that zeta-bft is repairing the subject.
@@ -176,55 +185,62 @@ impl PageHistory {
         condition.needs_person || (self.repairer == Repairer::ZetaBft && condition.repair == RepairState::Halted)
     }
 
-    /// The news for which a due condition pages although an alert is open, if it has any. The caller checks severity.
+    /// Why `condition` should page again although an alert is open: a new request, another fault or affected item, a
+    /// new need for a person, or another error line. `None` if it has no news. The caller checks for a higher severity.
     pub(super) fn news_trigger(&self, context: StepContext<'_>, condition: &Condition) -> Option<PageTrigger> {
         if self.is_new_request(condition) {
             return Some(PageTrigger::Request);
         }
 
         let has_lasted = |since, time| context.now.since(since) >= context.cap_wait(time);
-        let (trouble, since) = self.seen?;
-        let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT_AGE);
-        let has_new_part = !self.parts.is_empty() && condition.parts.iter().any(|part| !self.parts.contains(part));
-        let is_asked = match self.repairer {
-            Repairer::Person { round } => !condition.is_answered_by_order || round >= condition.round,
+        let (trouble, since) = self.present_trouble?;
+        let is_other_fault = self.differs_from_last_page(trouble) && has_lasted(since, MIN_FAULT_AGE);
+        let has_new_item = !self.paged_items.is_empty()
+            && condition.affected_items.iter().any(|item| !self.paged_items.contains(item));
+        let was_person_asked = match self.repairer {
+            Repairer::Person { round } => !condition.is_answered_by_order || round >= condition.order_count,
             Repairer::Undecided | Repairer::ZetaBft => false,
         };
         // While no subject can be judged, the node's own page asks for a person.
         let is_new_need = self.would_ask_for_person(condition)
             && context.facts.warden.blindness.is_none()
-            && !is_asked
+            && !was_person_asked
             && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED_AGE));
 
-        let is_allowed = || match condition.rule.list_update {
-            Some(gap) => self.changes.last().is_none_or(|(_, at)| context.now.since(*at) >= gap),
+        let is_within_change_limits = || match condition.rule.list_update_interval {
+            Some(gap) => self.recent_changes.last().is_none_or(|(_, at)| context.now.since(*at) >= gap),
             None => self.may_page_change(context, trouble.fault),
         };
 
-        if (is_other_fault || has_new_part) && is_allowed() {
+        if (is_other_fault || has_new_item) && is_within_change_limits() {
             Some(PageTrigger::Changed)
         } else if is_new_need {
             Some(PageTrigger::Request)
-        } else if self.lines.unquoted.is_some() && self.lines.pages < MAX_ERROR_LINE_PAGES {
+        } else if self.error_lines.unquoted.is_some() && self.error_lines.page_count < MAX_ERROR_LINE_PAGES {
             Some(PageTrigger::ErrorLine)
         } else {
             None
         }
     }
 
-    /// Whether the limits on pages about changes allow another one for `fault`.
+    /// Whether another page about a change to `fault` is allowed. It is within the limits per outage, per fault and per
+    /// interval. Beyond them, it still is once a fraction of `page_interval` has passed since the last one.
     fn may_page_change(&self, context: StepContext<'_>, fault: Option<Fault>) -> bool {
         let age = |at: &Moment| context.now.since(*at);
-        let recent = || self.changes.iter().filter(|(_, at)| age(at) < context.page_interval());
-        let is_same = |paged: &Option<Fault>| paged.zip(fault).is_some_and(|(one, other)| !one.differs_from(other));
+        let recent = || self.recent_changes.iter().filter(|(_, at)| age(at) < context.page_interval());
+        let is_same_fault =
+            |paged: &Option<Fault>| paged.zip(fault).is_some_and(|(one, other)| !one.differs_from(other));
 
-        let is_within = self.changes_in_outage < MAX_CHANGES_PER_OUTAGE
-            && recent().filter(|(paged, _)| is_same(paged)).count() < MAX_CHANGES_PER_FAULT
+        let is_within_limits = self.changes_in_outage < MAX_CHANGES_PER_OUTAGE
+            && recent().filter(|(paged, _)| is_same_fault(paged)).count() < MAX_CHANGES_PER_FAULT
             && recent().count() < MAX_CHANGES_PER_INTERVAL;
-        is_within || self.changes.last().is_none_or(|(_, at)| age(at) >= context.page_interval() / PAGES_BEYOND_BOUNDS)
+        is_within_limits
+            || self.recent_changes.last().is_none_or(|(_, at)| age(at) >= context.page_interval() / PAGES_BEYOND_BOUNDS)
     }
 
-    /// Records a page for `paged`. Its text covers all conditions that are `present`.
+    /// Records that a page was sent for the condition `paged`, so that what it said is no longer news: the trouble, who
+    /// repairs it, the requests of all `present` conditions, the affected items and the error line. It also sets the
+    /// time until the next reminder.
     pub(super) fn record_page(
         &mut self,
         context: StepContext<'_>,
@@ -233,36 +249,39 @@ impl PageHistory {
         present: &[Condition],
     ) {
         let now = context.now;
-        let trouble = self.seen.map(|(trouble, _)| trouble).unwrap_or_default();
-        if trigger == PageTrigger::First || trigger == PageTrigger::Changed || self.has_changed(trouble) {
-            self.changes.retain(|(_, at)| now.since(*at) < context.page_interval());
-            self.changes.push((trouble.fault, now));
+        let trouble = self.present_trouble.map(|(trouble, _)| trouble).unwrap_or_default();
+        if trigger == PageTrigger::First || trigger == PageTrigger::Changed || self.differs_from_last_page(trouble) {
+            self.recent_changes.retain(|(_, at)| now.since(*at) < context.page_interval());
+            self.recent_changes.push((trouble.fault, now));
             self.changes_in_outage = self.changes_in_outage.saturating_add(1);
-            self.trouble = trouble;
+            self.paged_trouble = trouble;
         }
         self.reminders = if trigger == PageTrigger::Repeat { self.reminders.saturating_add(1) } else { 0 };
         self.repeat_after = paged.rule.repeat.interval_after(self.reminders);
-        self.repairer = match paged.repair {
-            _ if paged.needs_person => Repairer::Person { round: paged.round },
-            RepairState::UnderWay => Repairer::ZetaBft,
-            RepairState::Halted | RepairState::Undecided => Repairer::Undecided,
+        self.repairer = if paged.needs_person {
+            Repairer::Person { round: paged.order_count }
+        } else {
+            match paged.repair {
+                RepairState::UnderWay => Repairer::ZetaBft,
+                RepairState::Halted | RepairState::Undecided => Repairer::Undecided,
+            }
         };
 
-        for remembered in [&mut self.requests, &mut self.parts] {
+        for remembered in [&mut self.paged_requests, &mut self.paged_items] {
             if remembered.len() > MAX_REMEMBERED {
                 remembered.clear();
             }
         }
-        self.requests.extend(present.iter().filter_map(|condition| condition.request.clone()));
-        if paged.rule.list_update.is_some() {
-            self.parts.clear();
+        self.paged_requests.extend(present.iter().filter_map(|condition| condition.request.clone()));
+        if paged.rule.list_update_interval.is_some() {
+            self.paged_items.clear();
         }
-        self.parts.extend(paged.parts.iter().cloned());
+        self.paged_items.extend(paged.affected_items.iter().cloned());
 
-        self.lines.quoted.extend(self.lines.unquoted.take());
-        self.lines.pages += usize::from(trigger == PageTrigger::ErrorLine);
+        self.error_lines.quoted.extend(self.error_lines.unquoted.take());
+        self.error_lines.page_count += usize::from(trigger == PageTrigger::ErrorLine);
         if !matches!(trigger, PageTrigger::Repeat | PageTrigger::ErrorLine) {
-            self.lines.awaited_since = Some(now);
+            self.error_lines.awaited_since = Some(now);
         }
     }
 }

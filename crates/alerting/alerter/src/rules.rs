@@ -71,11 +71,11 @@ pub struct PageRule {
     /// How long the condition must last before it pages.
     pub wait: Duration,
     pub repeat: RepeatSchedule,
-    pub end: EndEvidence,
+    pub end_evidence: EndEvidence,
     /// How long the end must hold.
     pub calm: Duration,
     /// Set if each page lists all parts of the problem. A part that the last page lacked is news once that is this old.
-    pub list_update: Option<Duration>,
+    pub list_update_interval: Option<Duration>,
 }
 
 /// A cause, and the circumstances that select its rule.
@@ -98,6 +98,7 @@ enum RepeatPace {
     Daily,
 }
 
+/// A row of the table of causes: the severity, the wait before the first page, the pace of repeats, and what ends it.
 struct BaseRule(PageSeverity, Duration, RepeatPace, EndEvidence);
 
 impl Topic {
@@ -119,9 +120,9 @@ impl RuleSelector<'_> {
     /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and repeats like any critical
     /// page. A first page about a fault never takes longer than a repeat.
     pub fn rule(self, settings: &AlerterSettings) -> PageRule {
-        let BaseRule(severity, wait, pace, end) = match self.base_rule(settings.fleet_wait) {
-            BaseRule(_, wait, _, end) if self.is_error => {
-                BaseRule(PageSeverity::Critical, wait.min(ERROR_WAIT), RepeatPace::Hourly, end)
+        let BaseRule(severity, wait, pace, end_evidence) = match self.base_rule(settings.fleet_wait) {
+            BaseRule(_, wait, _, end_evidence) if self.is_error => {
+                BaseRule(PageSeverity::Critical, wait.min(ERROR_WAIT), RepeatPace::Hourly, end_evidence)
             }
             rule => rule,
         };
@@ -136,7 +137,7 @@ impl RuleSelector<'_> {
             }
         };
         let list_update = (self.cause == PageCause::UnitFailed).then_some(interval.min(Duration::from_hours(1)));
-        PageRule { severity, wait, repeat, end, calm: self.calm_time(), list_update }
+        PageRule { severity, wait, repeat, end_evidence, calm: self.calm_time(), list_update_interval: list_update }
     }
 
     pub fn end_evidence(self) -> EndEvidence {
@@ -165,6 +166,7 @@ impl RuleSelector<'_> {
         matches!(self.cause, PageCause::UncleanBoot)
     }
 
+    /// How long a problem with this cause must be over before its page is resolved.
     const fn calm_time(self) -> Duration {
         match self.cause {
             PageCause::TooSlow | PageCause::CostLimit => Duration::from_mins(3),
@@ -182,13 +184,16 @@ impl RuleSelector<'_> {
         self.is_persona && reasons.contains(&reason)
     }
 
+    /// The table of causes: each one's rule, before the settings are applied. `fleet_wait` is `page_after` in
+    /// `[fleet]`.
     fn base_rule(self, fleet_wait: Duration) -> BaseRule {
         use EndEvidence::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
         use PageSeverity::{Critical, Warning};
         use RepeatPace::{Daily, Hourly};
 
         const AT_ONCE: Duration = Duration::ZERO;
-        const PASSING: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent, Reason::TickHollow, Reason::TickTimeout];
+        const TRANSIENT: &[Reason] =
+            &[Reason::VendorDown, Reason::VendorSilent, Reason::TickHollow, Reason::TickTimeout];
         let seconds = Duration::from_secs;
         let minutes = Duration::from_mins;
         let outage_rule = |severity, wait| BaseRule(severity, wait, Hourly, SubjectWorks);
@@ -238,7 +243,7 @@ impl RuleSelector<'_> {
             PageCause::PostsUnstaffed => BaseRule(Warning, VENDOR_WAIT, Hourly, Staffed),
             // After even a brief outage, a persona stays with the other vendor for `min_stay`.
             PageCause::FewVendors => BaseRule(Warning, minutes(15), Daily, Staffed),
-            PageCause::Environment if self.is_persona_blocked_by(PASSING) => outage_rule(Warning, VENDOR_WAIT),
+            PageCause::Environment if self.is_persona_blocked_by(TRANSIENT) => outage_rule(Warning, VENDOR_WAIT),
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => outage_rule(Warning, AT_ONCE),
             // It has never worked, and an installer may be about to bring its CLI.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickNotStarted]) => {

@@ -17,6 +17,7 @@ pub struct BadSpells {
     pub down_ms: u64,
 }
 
+/// The running sum of a subject's bad spells, with the end and the fault of the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SpellTally {
     pub(super) spells: BadSpells,
@@ -28,11 +29,12 @@ pub(super) struct SpellTally {
 }
 
 impl SpellTally {
-    /// Adds one spell to `earlier`.
+    /// Adds one spell to the `earlier` tally, or starts a tally with it. Time that is already counted is not counted
+    /// twice.
     pub(super) fn add_spell(earlier: Option<Self>, began_ms: u64, ended_ms: u64, fault: Option<Fault>) -> Self {
         let BadSpells { since_ms, down_ms } =
-            earlier.map_or(BadSpells { since_ms: began_ms, down_ms: 0 }, |it| it.spells);
-        let began_ms = earlier.map_or(began_ms, |it| it.ended_ms.max(began_ms));
+            earlier.map_or(BadSpells { since_ms: began_ms, down_ms: 0 }, |tally| tally.spells);
+        let began_ms = earlier.map_or(began_ms, |tally| tally.ended_ms.max(began_ms));
 
         let spells = BadSpells { since_ms, down_ms: down_ms.saturating_add(ended_ms.saturating_sub(began_ms)) };
         Self { spells, ended_ms, fault }

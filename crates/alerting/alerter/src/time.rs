@@ -57,7 +57,7 @@ impl Moment {
     }
 
     /// The same moment for waits, with another time for display.
-    pub(super) const fn shown_as(self, unix_ms: u64) -> Self {
+    pub(super) const fn with_shown_time(self, unix_ms: u64) -> Self {
         Self { unix_ms, ..self }
     }
 

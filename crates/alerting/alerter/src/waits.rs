@@ -13,18 +13,20 @@ use std::time::Duration;
 /// A longer time between two steps, such as a suspend, counts as this long.
 const MAX_STEP: Duration = Duration::from_secs(30);
 
+/// The time for which one condition must still last before it pages.
 #[derive(Clone, Debug)]
 struct ConditionWait {
-    whole: Duration,
-    left: Duration,
-    end: EndEvidence,
+    full_wait: Duration,
+    remaining: Duration,
+    end_evidence: EndEvidence,
     /// Since when the condition has held without a break. `None` while it does not.
     steady_since: Option<Moment>,
 }
 
+/// The waits of one group's conditions, by topic.
 #[derive(Clone, Debug)]
 pub(super) struct ConditionWaits {
-    all: BTreeMap<Topic, ConditionWait>,
+    by_topic: BTreeMap<Topic, ConditionWait>,
     /// When the first of them began.
     pub(super) began: Moment,
     pub(super) counted_at: Moment,
@@ -32,11 +34,11 @@ pub(super) struct ConditionWaits {
 
 impl ConditionWaits {
     pub(super) fn new(now: Moment) -> Self {
-        Self { all: BTreeMap::new(), began: now, counted_at: now }
+        Self { by_topic: BTreeMap::new(), began: now, counted_at: now }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.by_topic.is_empty()
     }
 
     /// Shortens the wait of each `present` condition by the time since the last call, and lengthens the other waits.
@@ -49,51 +51,55 @@ impl ConditionWaits {
         already_waited: impl Fn(&Condition) -> Duration,
     ) {
         let now = context.now;
-        let passed = now.since(std::mem::replace(&mut self.counted_at, now)).min(MAX_STEP);
+        let elapsed = now.since(std::mem::replace(&mut self.counted_at, now)).min(MAX_STEP);
 
-        self.all.retain(|topic, wait| {
+        self.by_topic.retain(|topic, wait| {
             if present.iter().any(|condition| condition.topic == *topic) {
                 return true;
             }
-            wait.left += passed;
+            wait.remaining += elapsed;
             wait.steady_since = None;
 
             // A listed problem that is gone may be back at the next check. The end of any other is certain.
-            let has_ended = matches!(wait.end, EndEvidence::SubjectWorks | EndEvidence::Warden)
-                && conditions::has_ended(context, topic);
-            wait.left < wait.whole && !has_ended
+            let has_ended = matches!(wait.end_evidence, EndEvidence::SubjectWorks | EndEvidence::Warden)
+                && conditions::has_problem_ended(context, topic);
+            wait.remaining < wait.full_wait && !has_ended
         });
-        if self.all.is_empty() {
+        if self.by_topic.is_empty() {
             self.began = now;
         }
 
         for condition in present {
-            let whole = condition.rule.wait;
-            let known = self.all.get(&condition.topic);
-            let left = match known {
-                _ if condition.is_silenced => whole,
-                Some(wait) => wait.left.saturating_sub(passed).min(whole),
-                None => whole.saturating_sub(already_waited(condition).max(condition.head_start)),
+            let full_wait = condition.rule.wait;
+            let known = self.by_topic.get(&condition.topic);
+            let remaining = if condition.is_silenced {
+                full_wait
+            } else if let Some(wait) = known {
+                wait.remaining.saturating_sub(elapsed).min(full_wait)
+            } else {
+                full_wait.saturating_sub(already_waited(condition).max(condition.head_start))
             };
 
             let steady_since = Some(known.and_then(|wait| wait.steady_since).unwrap_or(now));
-            self.all
-                .insert(condition.topic.clone(), ConditionWait { whole, left, end: condition.rule.end, steady_since });
+            self.by_topic.insert(
+                condition.topic.clone(),
+                ConditionWait { full_wait, remaining, end_evidence: condition.rule.end_evidence, steady_since },
+            );
         }
     }
 
-    pub(super) fn is_over(&self, topic: &Topic) -> bool {
-        self.all.get(topic).is_some_and(|wait| wait.left.is_zero())
+    pub(super) fn is_wait_over(&self, topic: &Topic) -> bool {
+        self.by_topic.get(topic).is_some_and(|wait| wait.remaining.is_zero())
     }
 
     /// How long the condition has held without a break.
     pub(super) fn steady_for(&self, topic: &Topic) -> Duration {
-        let steady_since = self.all.get(topic).and_then(|wait| wait.steady_since);
+        let steady_since = self.by_topic.get(topic).and_then(|wait| wait.steady_since);
         steady_since.map_or(Duration::ZERO, |since| self.counted_at.since(since))
     }
 
     /// Gives a recurrence of these problems its whole wait.
     pub(super) fn forget(&mut self, topics: &[Topic]) {
-        self.all.retain(|topic, _| !topics.contains(topic));
+        self.by_topic.retain(|topic, _| !topics.contains(topic));
     }
 }

@@ -48,7 +48,10 @@ pub struct DiagnosisCoordinator {
 }
 
 impl DiagnosisCoordinator {
-    /// Runs until `overview`, which reads the node's state, returns `None`.
+    /// Applies each input to the ledger of inquiries, and polls while one is unfinished. After each change, it
+    /// publishes and saves the ledger, and passes the answers to the pager.
+    ///
+    /// It runs until `overview`, which reads the node's state, returns `None`.
     pub async fn run<F: Future<Output = Option<NodeOverview>>>(mut self, overview: impl Fn() -> F) {
         let paths = self.paths.clone();
         let mut ledger = spawn_blocking(move || store::load(&paths)).await.unwrap_or_default();
@@ -56,7 +59,7 @@ impl DiagnosisCoordinator {
         tokio::spawn(save_on_change(self.paths.clone(), to_save));
 
         let mut is_published = false;
-        let mut errors = LogThrottle::default();
+        let mut log_throttle = LogThrottle::default();
         loop {
             let is_busy = !is_published || !ledger.inquiries().iter().all(Inquiry::is_finished);
             let input = tokio::select! {
@@ -79,7 +82,7 @@ impl DiagnosisCoordinator {
             let result = self.publish(ledger.clone()).await;
             is_published = result.is_ok();
             if let Err(error) = result
-                && errors.say(clock::now()).is_some()
+                && log_throttle.say(clock::now()).is_some()
             {
                 error!(%error, "cannot publish the diagnoses, so no model is asked");
             }
@@ -97,7 +100,8 @@ impl DiagnosisCoordinator {
     ///
     /// If a new fault has no answers, the previous fault's diagnosis is removed from the page.
     fn update_pages(&self, ledger: &InquiryLedger) {
-        for inquiry in ledger.inquiries().iter().filter(|it| it.fingerprint.is_some() && !it.pages.is_empty()) {
+        let explains_open_page = |inquiry: &&Inquiry| inquiry.fingerprint.is_some() && !inquiry.pages.is_empty();
+        for inquiry in ledger.inquiries().iter().filter(explains_open_page) {
             self.pager.set_diagnosis(inquiry.pages.clone(), DiagnosisSummary::new(inquiry).page_text());
         }
     }
@@ -111,8 +115,9 @@ fn apply_input(ledger: &mut InquiryLedger, input: Option<CoordinatorInput>, cont
             ledger.retain_open_pages(|page| open.contains(page), context.now_ms)
         }
         Some(CoordinatorInput::Report { pid, id, progress }) => {
-            let pid_of = |persona| selection::find_subject(context.node, SubjectName::agent(persona).as_str())?.pid;
-            if let Some(persona) = context.settings.personas.iter().find(|persona| pid_of(*persona) == Some(pid)) {
+            // The sender's pid shows which persona's agent reports.
+            let agent_pid = |persona| selection::find_subject(context.node, SubjectName::agent(persona).as_str())?.pid;
+            if let Some(persona) = context.settings.personas.iter().find(|persona| agent_pid(*persona) == Some(pid)) {
                 ledger.on_agent_report(id, persona.as_str(), progress, context);
             }
         }
@@ -128,8 +133,9 @@ fn apply_input(ledger: &mut InquiryLedger, input: Option<CoordinatorInput>, cont
 ///
 /// The answers themselves are not logged, because the log can be evidence for a later question.
 fn log_stage_changes(before: &InquiryLedger, after: &InquiryLedger) {
-    let is_new = |it: &&Inquiry| before.inquiries().iter().all(|old| old.id != it.id || old.stage != it.stage);
-    for summary in after.inquiries().iter().filter(is_new).map(DiagnosisSummary::new) {
+    let has_new_stage =
+        |inquiry: &&Inquiry| before.inquiries().iter().all(|old| old.id != inquiry.id || old.stage != inquiry.stage);
+    for summary in after.inquiries().iter().filter(has_new_stage).map(DiagnosisSummary::new) {
         let DiagnosisSummary { id, subject, workload, note, opinions, .. } = summary;
         let valid = opinions.iter().filter(|opinion| opinion.reply.is_valid()).count();
         let note = note.unwrap_or_else(|| format!("Finished. Valid answers: {valid} of {}.", opinions.len()));
@@ -139,12 +145,12 @@ fn log_stage_changes(before: &InquiryLedger, after: &InquiryLedger) {
 
 /// Writes the ledger to disk whenever it changes. This is a task of its own, so that a slow disk delays nothing else.
 async fn save_on_change(paths: Paths, mut ledgers: watch::Receiver<InquiryLedger>) {
-    let mut errors = LogThrottle::default();
+    let mut log_throttle = LogThrottle::default();
     while ledgers.changed().await.is_ok() {
         let paths = paths.clone();
         let ledger = ledgers.borrow_and_update().clone();
         if let Ok(Err(error)) = spawn_blocking(move || store::save(&paths, ledger)).await
-            && errors.say(clock::now()).is_some()
+            && log_throttle.say(clock::now()).is_some()
         {
             error!(%error, "cannot save the diagnoses; a reboot would lose them and reset their daily limit");
         }

@@ -85,7 +85,7 @@ impl Inquiry {
         self.stage_since_ms = now_ms;
     }
 
-    /// Whether a model was run.
+    /// Whether a model was run: the question was allowed, and a persona has replied with anything but its daily limit.
     pub(crate) fn was_asked(&self) -> bool {
         self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != ModelReply::OverLimit)
     }

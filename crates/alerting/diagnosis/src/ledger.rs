@@ -12,7 +12,7 @@ mod tests;
 use crate::fingerprint;
 use crate::inquiry::{Inquiry, InquiryProgress, InquiryStage, InquiryTarget, has_responded};
 use crate::request::DiagnosisRequest;
-use crate::selection::{self, Fitness, VENDORS_TO_ASK};
+use crate::selection::{self, PersonaFitness, VENDORS_TO_ASK};
 use crate::settings::DiagnosisSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,8 @@ struct DailyQuestionCounts {
 }
 
 impl DailyQuestionCounts {
-    /// Counts a question if the limits allow it, and returns the inquiry's next stage.
+    /// Counts a question if the day's limits allow it. Returns the inquiry's next stage: `Asking`, or the limit that is
+    /// reached.
     fn admit(&mut self, inquiry: &Inquiry, LedgerContext { settings, now_ms, .. }: LedgerContext<'_>) -> InquiryStage {
         let day = now_ms / DAY_MS;
         if day != self.day {
@@ -120,7 +121,7 @@ impl InquiryLedger {
     /// Adds `page` to the unfinished inquiry about its target, or opens one. Ignores a page that needs no diagnosis.
     pub(crate) fn on_page_raised(&mut self, page: Topic, context: LedgerContext<'_>) {
         let Some(target) = selection::diagnosis_target(&page, context.node) else { return };
-        let mut unfinished = self.inquiries.iter_mut().filter(|it| !it.is_finished() && !it.by_operator);
+        let mut unfinished = self.inquiries.iter_mut().filter(|inquiry| !inquiry.is_finished() && !inquiry.by_operator);
         if let Some(inquiry) = unfinished.find(|inquiry| inquiry.target == target) {
             inquiry.pages.insert(page);
             return;
@@ -146,7 +147,7 @@ impl InquiryLedger {
         context: LedgerContext<'_>,
     ) -> Result<u64, InquiryRefusal> {
         let target = InquiryTarget { subject, workload: None };
-        let mut under_way = self.inquiries.iter().filter(|it| it.by_operator && !it.is_finished());
+        let mut under_way = self.inquiries.iter().filter(|inquiry| inquiry.by_operator && !inquiry.is_finished());
         if let Some(inquiry) = under_way.find(|inquiry| inquiry.target == target) {
             return Ok(inquiry.id);
         }
@@ -162,6 +163,7 @@ impl InquiryLedger {
         Ok(self.last_id)
     }
 
+    /// Creates a waiting inquiry with a fresh id. `None` if the node does not have the target's subject.
     fn new_inquiry(
         &mut self,
         target: InquiryTarget,
@@ -251,10 +253,13 @@ impl InquiryLedger {
         self.inquiries.push(inquiry);
     }
 
-    /// Removes the inquiry in which a page has already led to a question about the same fault.
+    /// Removes and returns the earlier inquiry in which a page has already led to a question about the same fault.
     fn take_same_fault(&mut self, new: &Inquiry) -> Option<Inquiry> {
-        let is_same = |it: &Inquiry| it.target == new.target && it.fingerprint == new.fingerprint;
-        let index = self.inquiries.iter().position(|it| is_same(it) && it.was_asked() && !it.by_operator)?;
+        let is_same = |inquiry: &Inquiry| inquiry.target == new.target && inquiry.fingerprint == new.fingerprint;
+        let index = self
+            .inquiries
+            .iter()
+            .position(|inquiry| is_same(inquiry) && inquiry.was_asked() && !inquiry.by_operator)?;
         Some(self.inquiries.remove(index))
     }
 
@@ -263,7 +268,7 @@ impl InquiryLedger {
     /// The line can be missing for a moment, as after a restart, so the fingerprint of the target's open page is
     /// reused. Without an open page, the fingerprint is that of the fault's class.
     fn assumed_fingerprint(&self, target: &InquiryTarget, node: &NodeOverview) -> u64 {
-        let mut open = self.inquiries.iter().filter(|it| it.target == *target && !it.pages.is_empty());
+        let mut open = self.inquiries.iter().filter(|inquiry| inquiry.target == *target && !inquiry.pages.is_empty());
         if let Some(known) = open.find_map(|inquiry| inquiry.fingerprint) {
             return known;
         }
@@ -295,6 +300,8 @@ impl InquiryLedger {
             && running.iter().all(|other| other.target.subject != inquiry.target.subject)
     }
 
+    /// Forgets each inquiry without an open page: after a day if it has a valid answer, after an hour if it has none,
+    /// and at once if nothing was asked. Beyond [`MAX_INQUIRIES`], the least important ones go too.
     fn forget_old_inquiries(&mut self, now_ms: u64) {
         self.inquiries.retain(|inquiry| {
             let has_answer = inquiry.opinions.iter().any(|opinion| opinion.reply.is_valid());
@@ -305,8 +312,10 @@ impl InquiryLedger {
         });
 
         while self.inquiries.len() > MAX_INQUIRIES {
-            let importance = |it: &Inquiry| (it.is_running(), it.by_operator || it.was_asked(), it.seen_ms);
-            let least_important = self.inquiries.iter().min_by_key(|it| importance(it)).map(|it| it.id);
+            let importance =
+                |inquiry: &Inquiry| (inquiry.is_running(), inquiry.by_operator || inquiry.was_asked(), inquiry.seen_ms);
+            let least_important =
+                self.inquiries.iter().min_by_key(|inquiry| importance(inquiry)).map(|inquiry| inquiry.id);
             self.inquiries.retain(|inquiry| Some(inquiry.id) != least_important);
         }
     }
@@ -321,7 +330,8 @@ fn time_in_stage(inquiry: &Inquiry, now_ms: u64) -> Duration {
 /// is no persona, and for up to [`SETTLE_LIMIT`] while a better choice may come.
 fn assign_personas(inquiry: &mut Inquiry, LedgerContext { settings, node, now_ms }: LedgerContext<'_>) {
     let chosen = selection::choose_personas(inquiry, &settings.personas, node);
-    let is_complete = chosen.iter().filter(|(fitness, _)| *fitness != Fitness::Untried).count() == VENDORS_TO_ASK;
+    let is_complete =
+        chosen.iter().filter(|(fitness, _)| *fitness != PersonaFitness::Untried).count() == VENDORS_TO_ASK;
     let may_improve = !is_complete && selection::is_settling(&settings.personas, node);
     let should_wait = chosen.is_empty() || (may_improve && time_in_stage(inquiry, now_ms) < SETTLE_LIMIT);
     if should_wait && !inquiry.by_operator {
@@ -332,6 +342,7 @@ fn assign_personas(inquiry: &mut Inquiry, LedgerContext { settings, node, now_ms
     inquiry.enter_stage(InquiryStage::Collecting, now_ms);
 }
 
+/// Whether to ask again about a `known` fault: no model responded, retries are left, and [`RETRY_AFTER`] has passed.
 fn deserves_retry(known: &Inquiry, now_ms: u64) -> bool {
     !known.opinions.iter().any(has_responded)
         && known.retries < MAX_RETRIES
@@ -351,6 +362,8 @@ fn ask_replacement(inquiry: &mut Inquiry, LedgerContext { settings, node, now_ms
     inquiry.enter_stage(InquiryStage::Asking, now_ms);
 }
 
+/// Marks a running inquiry as done once every persona has replied. One that misses the stage's time limit counts as
+/// failed.
 fn finish_if_due(inquiry: &mut Inquiry, LedgerContext { settings, now_ms, .. }: LedgerContext<'_>) {
     let limit = if inquiry.stage == InquiryStage::Asking { settings.time_limit + REPORT_LIMIT } else { COLLECT_LIMIT };
     if time_in_stage(inquiry, now_ms) >= limit {

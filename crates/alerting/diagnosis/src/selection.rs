@@ -19,7 +19,7 @@ pub(crate) const VENDORS_TO_ASK: usize = 2;
 
 /// How likely a persona's model is to answer, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fitness {
+pub(crate) enum PersonaFitness {
     Healthy,
     /// It is healthy, but has a warning, such as ticks that often fail.
     Troubled,
@@ -36,13 +36,14 @@ pub(crate) fn diagnosis_target(page: &Topic, node: &NodeOverview) -> Option<Inqu
     let cause = page.known_cause()?;
     // The evidence for failed sandboxes would be containerd's log, which also names pods that are not watched.
     if cause == PageCause::Workload && !page.is_about_sandboxes() {
-        let problem = node.problems.iter().find(|it| it.kind == ProblemKind::Workload && it.key == page.reason)?;
+        let problem =
+            node.problems.iter().find(|problem| problem.kind == ProblemKind::Workload && problem.key == page.reason)?;
         return Some(InquiryTarget { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }
 
     let subject = find_subject(node, page.subject.as_ref()?)?;
-    let found = health::assess(&node.view, subject);
-    let reasons = [page.reason.as_deref().and_then(Reason::from_word), found.reason];
+    let assessment = health::assess(&node.view, subject);
+    let reasons = [page.reason.as_deref().and_then(Reason::from_word), assessment.reason];
     if reasons.iter().flatten().any(|reason| matches!(reason, Reason::Quota | Reason::Auth)) {
         return None;
     }
@@ -62,29 +63,31 @@ pub(crate) fn diagnosis_target(page: &Topic, node: &NodeOverview) -> Option<Inqu
         PageCause::CopiedAside | PageCause::LeftStopped => true,
         // These are faults of the monitoring, not of the subject.
         PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation | PageCause::Dissent => false,
-        _ => matches!(found.health, Health::Failing | Health::Blocked),
+        _ => matches!(assessment.health, Health::Failing | Health::Blocked),
     };
     is_failing.then(|| InquiryTarget { subject: subject.name.clone(), workload: None })
 }
 
-/// The personas that `inquiry` still needs, each of another vendor. There may be too few.
+/// Chooses the personas that `inquiry` still needs, fittest first. There may be too few.
+///
+/// Each is of another vendor than the failing subject, the personas that have responded or are pending, and each other.
 pub(crate) fn choose_personas(
     inquiry: &Inquiry,
     allowed: &[PersonaId],
     node: &NodeOverview,
-) -> Vec<(Fitness, ChosenPersona)> {
+) -> Vec<(PersonaFitness, ChosenPersona)> {
     let replied = inquiry.opinions.iter().filter(|opinion| has_responded(opinion));
-    let mut vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
-    vendors.extend(inquiry.pending.iter().map(|member| member.vendor.clone()));
-    let wanted = VENDORS_TO_ASK.saturating_sub(vendors.len());
-    vendors.extend(find_subject(node, &inquiry.target.subject).and_then(|failing| failing.vendor.clone()));
+    let mut excluded_vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
+    excluded_vendors.extend(inquiry.pending.iter().map(|member| member.vendor.clone()));
+    let wanted = VENDORS_TO_ASK.saturating_sub(excluded_vendors.len());
+    excluded_vendors.extend(find_subject(node, &inquiry.target.subject).and_then(|failing| failing.vendor.clone()));
 
-    let unasked = allowed.iter().filter(|name| inquiry.opinions.iter().all(|it| it.persona != name.as_str()));
-    let free = unasked.filter(|name| !is_held(name.as_str(), inquiry, node));
-    let mut candidates: Vec<_> = free.filter_map(|name| rate_candidate(name.as_str(), node)).collect();
+    let unasked = allowed.iter().filter(|name| inquiry.opinions.iter().all(|opinion| opinion.persona != name.as_str()));
+    let unheld = unasked.filter(|name| !is_held(name.as_str(), inquiry, node));
+    let mut candidates: Vec<_> = unheld.filter_map(|name| rate_candidate(name.as_str(), node)).collect();
 
     candidates.sort_by_key(|(fitness, _)| *fitness);
-    candidates.retain(|(_, member)| vendors.insert(member.vendor.clone()));
+    candidates.retain(|(_, member)| excluded_vendors.insert(member.vendor.clone()));
     candidates.truncate(wanted);
     candidates
 }
@@ -105,16 +108,18 @@ fn is_held(persona: &str, inquiry: &Inquiry, node: &NodeOverview) -> bool {
 }
 
 /// Rates how likely `persona` is to answer. `None` if it cannot be asked.
-fn rate_candidate(persona: &str, node: &NodeOverview) -> Option<(Fitness, ChosenPersona)> {
+fn rate_candidate(persona: &str, node: &NodeOverview) -> Option<(PersonaFitness, ChosenPersona)> {
     let agent = node.view.personas.iter().find(|agent| agent.persona == persona && health::can_vote(agent))?;
-    let found = health::assess(&node.view, find_subject(node, persona)?);
-    let has_warning =
-        node.problems.iter().any(|it| it.subject.as_deref() == Some(persona) && it.severity > Severity::Notice);
+    let assessment = health::assess(&node.view, find_subject(node, persona)?);
+    let has_warning = node
+        .problems
+        .iter()
+        .any(|problem| problem.subject.as_deref() == Some(persona) && problem.severity > Severity::Notice);
 
-    let fitness = match (found.health, found.first_tick) {
-        (Health::Ok, _) if has_warning => Fitness::Troubled,
-        (Health::Ok, _) => Fitness::Healthy,
-        (_, Some(FirstTick::Running)) => Fitness::Untried,
+    let fitness = match (assessment.health, assessment.first_tick) {
+        (Health::Ok, _) if has_warning => PersonaFitness::Troubled,
+        (Health::Ok, _) => PersonaFitness::Healthy,
+        (_, Some(FirstTick::Running)) => PersonaFitness::Untried,
         _ => return None,
     };
     Some((fitness, ChosenPersona { persona: agent.persona.clone(), vendor: agent.vendor.clone() }))

@@ -83,7 +83,7 @@ fn named_personas(
     let known: Vec<_> = members.iter().map(PersonaId::as_str).collect();
     let mut personas = Vec::<PersonaId>::new();
     for name in list.value {
-        list.place.check_known("committee member", name, &known)?;
+        list.location.check_known("committee member", name, &known)?;
         if personas.iter().any(|earlier| earlier.as_str() == name) {
             return list.refuse(format!("`personas` names {name} twice"));
         }

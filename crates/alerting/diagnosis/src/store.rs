@@ -36,7 +36,7 @@ fn private_file(paths: &Paths) -> PolledFile<VersionedLedger> {
 }
 
 fn durable_file(paths: &Paths) -> StoredFile<VersionedLedger> {
-    StoredFile::new(paths.state().join("warden").join(LEDGER_FILE_NAME)).max_bytes(MAX_BYTES).no_follow()
+    StoredFile::new(paths.state().join("warden").join(LEDGER_FILE_NAME)).with_max_bytes(MAX_BYTES).no_follow()
 }
 
 /// The recent diagnoses without their quotes, oldest first.
@@ -58,12 +58,14 @@ fn without_expired(mut summaries: Vec<DiagnosisSummary>) -> Vec<DiagnosisSummary
 }
 
 /// Removes what an earlier warden published, because `[diagnosis]` is now off.
-pub fn withdraw(paths: &Paths) {
+pub fn remove_published_files(paths: &Paths) {
     let _ = request::requests_file(paths).remove();
     let _ = public_file(paths).remove();
     let _ = private_file(paths).remove();
 }
 
+/// Loads the ledger from the runtime directory, or else its copy on disk, without the inquiries that a reboot has
+/// interrupted. It is empty if neither can be read.
 pub(crate) fn load(paths: &Paths) -> InquiryLedger {
     if let Ok(VersionedLedger::V1(ledger)) = private_file(paths).read() {
         return ledger;

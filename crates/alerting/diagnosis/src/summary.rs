@@ -78,7 +78,7 @@ impl DiagnosisSummary {
 
     #[must_use]
     pub(crate) fn without_quotes(mut self) -> Self {
-        diagnoses_mut(&mut self.opinions).for_each(|found| found.evidence.clear());
+        diagnoses_mut(&mut self.opinions).for_each(|diagnosis| diagnosis.evidence.clear());
         self
     }
 
@@ -86,17 +86,19 @@ impl DiagnosisSummary {
         self.opinions.iter().any(|opinion| opinion.reply.is_valid())
     }
 
+    /// When the models were asked, in RFC 3339 and whole seconds.
     fn asked_at(&self) -> Option<String> {
         self.asked_ms.map(|ms| format_rfc3339(ms / 1000 * 1000))
     }
 
-    /// Whether it is about the subject's present state.
+    /// Whether it is about the subject's present state: its page is open, or the operator has asked within the last
+    /// hour.
     pub fn is_current(&self, now_ms: u64) -> bool {
         self.page_open || (self.by_operator && now_ms.abs_diff(self.seen_ms) < OPERATOR_CURRENT_MS)
     }
 
     /// Whether the operator asked it before the fault that began at `since_ms`.
-    pub fn predates(&self, since_ms: u64) -> bool {
+    pub fn was_asked_by_operator_before(&self, since_ms: u64) -> bool {
         self.by_operator && self.seen_ms < since_ms
     }
 
@@ -112,7 +114,8 @@ impl DiagnosisSummary {
         format!("Diagnosis of {earlier}{target}{asked}")
     }
 
-    /// The lines under the title.
+    /// The lines under the title: the models' answers and how to learn more, or a note that says why there are no
+    /// answers.
     pub fn lines(&self) -> Vec<String> {
         if let Some(note) = &self.note {
             return vec![note.clone()];
@@ -123,7 +126,9 @@ impl DiagnosisSummary {
             lines.insert(1, RECURRED.to_owned());
         }
 
-        if self.opinions.iter().filter_map(|it| it.reply.diagnosis()).any(|found| found.evidence.is_empty()) {
+        let mut diagnoses = self.opinions.iter().filter_map(|opinion| opinion.reply.diagnosis());
+        let lacks_quotes = diagnoses.any(|diagnosis| diagnosis.evidence.is_empty());
+        if lacks_quotes {
             lines.push(format!("For the quotes, run `zeta-bft explain {}` as root", self.subject));
         }
         if !self.by_operator {
@@ -146,9 +151,9 @@ impl DiagnosisSummary {
         let mut opinions = self.opinions.clone();
         opinions.sort_by_key(|opinion| !opinion.reply.is_valid());
         opinions.truncate(VENDORS_TO_ASK);
-        for found in diagnoses_mut(&mut opinions) {
-            shorten_for_page(&mut found.cause);
-            shorten_for_page(&mut found.next_step);
+        for diagnosis in diagnoses_mut(&mut opinions) {
+            shorten_for_page(&mut diagnosis.cause);
+            shorten_for_page(&mut diagnosis.next_step);
         }
 
         let mut fields = opinion::render(&opinions);
@@ -162,8 +167,9 @@ impl DiagnosisSummary {
 
     /// An entry of `diagnoses` in `explain --json`.
     pub fn to_json(&self) -> Value {
-        let replies =
-            |valid| Value::from_iter(self.opinions.iter().filter(|it| it.reply.is_valid() == valid).map(opinion_json));
+        let replies = |valid| {
+            Value::from_iter(self.opinions.iter().filter(|opinion| opinion.reply.is_valid() == valid).map(opinion_json))
+        };
         json!({
             "model_output": true,
             "workload": self.workload,
@@ -173,7 +179,7 @@ impl DiagnosisSummary {
             "state": self.state,
             "note": self.note,
             "asked_at": self.asked_at(),
-            "same_evidence": opinion::quote_same_evidence(&self.opinions),
+            "same_evidence": opinion::do_all_quote_same_evidence(&self.opinions),
             "answers": replies(true),
             "no_answer": replies(false),
         })
@@ -182,7 +188,7 @@ impl DiagnosisSummary {
 
 fn diagnoses_mut(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
     opinions.iter_mut().filter_map(|opinion| match &mut opinion.reply {
-        ModelReply::Diagnosed(found) => Some(found),
+        ModelReply::Diagnosed(diagnosis) => Some(diagnosis),
         _ => None,
     })
 }
@@ -195,6 +201,7 @@ fn shorten_for_page(text: &mut String) {
     }
 }
 
+/// The state to show for `inquiry`, and a sentence that says why it has no answers. That is `None` once it has some.
 fn state_and_note(inquiry: &Inquiry) -> (DiagnosisState, Option<String>) {
     let subject = &inquiry.target.subject;
     let pending = Vec::from_iter(inquiry.pending.iter().map(|member| member.persona.as_str())).join(" and ");

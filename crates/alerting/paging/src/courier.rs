@@ -31,6 +31,7 @@ impl Courier {
     }
 }
 
+/// Which destinations get which notices. It holds no address or secret.
 #[derive(Clone, Debug, Default)]
 pub struct PageRoutes {
     pub all: Vec<Destination>,
@@ -40,5 +41,5 @@ pub struct PageRoutes {
     pub digest: Vec<Destination>,
     pub heartbeat_interval: Option<Duration>,
     /// Whether pages have the severity of their cause. Otherwise all are critical.
-    pub severities: bool,
+    pub has_severities: bool,
 }

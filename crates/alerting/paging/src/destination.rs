@@ -42,7 +42,7 @@ impl Destination {
     }
 
     /// The destination's key in `[page]`.
-    pub const fn key(self) -> &'static str {
+    pub const fn config_key(self) -> &'static str {
         match self {
             Self::Alertmanager(_) => "alertmanager",
             Self::Webhook => "webhook",
@@ -67,7 +67,7 @@ impl Destination {
         matches!(self, Self::Slack | Self::Discord | Self::Telegram)
     }
 
-    /// Whether the destination uses a token from the file `page-KEY-token`, where `KEY` is [`Self::key`].
+    /// Whether the destination uses a token from the file `page-KEY-token`, where `KEY` is its key in `[page]`.
     pub const fn takes_token(self) -> bool {
         !self.has_secret_url() && !matches!(self, Self::Heartbeat)
     }
@@ -76,8 +76,8 @@ impl Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Alertmanager(position @ 1..) => write!(f, "{}-{}", self.key(), u16::from(*position) + 1),
-            _ => f.write_str(self.key()),
+            Self::Alertmanager(position @ 1..) => write!(f, "{}-{}", self.config_key(), u16::from(*position) + 1),
+            _ => f.write_str(self.config_key()),
         }
     }
 }

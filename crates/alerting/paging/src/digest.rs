@@ -39,21 +39,22 @@ struct ScheduleState {
     last_ms: Option<u64>,
     /// The start of the time that the last digest covers.
     from_ms: u64,
-    undelivered: BTreeMap<Destination, Attempts>,
+    undelivered: BTreeMap<Destination, DigestAttempts>,
 }
 
+/// How often one destination has been sent the last digest, and when the next attempt is due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Attempts {
+struct DigestAttempts {
     made: usize,
     next_ms: u64,
 }
 
 impl ScheduleState {
-    /// Returns the notices to send now. Each counts as failed until [`Self::record_result`], so that a crash cannot
-    /// repeat it at once.
-    fn take_due(&mut self, now: &Zoned, page: &PageSettings) -> Vec<Notice> {
-        let destinations = page.digest_destinations();
-        let Some(time) = page.digest_time.filter(|_| !destinations.is_empty()) else {
+    /// Starts a new digest if its time has come, and returns a notice for each destination whose attempt is due. Each
+    /// counts as failed until [`Self::record_result`], so that a crash cannot repeat it at once.
+    fn take_due(&mut self, now: &Zoned, settings: &PageSettings) -> Vec<Notice> {
+        let destinations = settings.digest_destinations();
+        let Some(time) = settings.digest_time.filter(|_| !destinations.is_empty()) else {
             *self = Self::default();
             return Vec::new();
         };
@@ -65,7 +66,7 @@ impl ScheduleState {
         // just after the scheduled time, so that a clock that is not set yet does not cause a digest.
         let is_after_reset = last_ms > now_ms + DAY_MS && now_ms - scheduled_ms < 10 * MINUTE_MS;
         if scheduled_ms > last_ms || is_after_reset {
-            let undelivered = destinations.iter().map(|to| (*to, Attempts::default())).collect();
+            let undelivered = destinations.iter().map(|to| (*to, DigestAttempts::default())).collect();
             *self = Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(DAY_MS)), undelivered };
         }
 
@@ -73,12 +74,13 @@ impl ScheduleState {
         self.undelivered.retain(|to, attempts| destinations.contains(to) && attempts.made <= RETRY_WAITS.len());
         for (to, attempts) in self.undelivered.iter_mut().filter(|(_, attempts)| attempts.next_ms <= now_ms) {
             let wait_ms = RETRY_WAITS.get(attempts.made).map_or(0, |minutes| minutes * MINUTE_MS);
-            *attempts = Attempts { made: attempts.made + 1, next_ms: now_ms + wait_ms };
+            *attempts = DigestAttempts { made: attempts.made + 1, next_ms: now_ms + wait_ms };
             notices.push(Notice::for_digest(*to, self.from_ms, self.last_ms.unwrap_or(now_ms)));
         }
         notices
     }
 
+    /// Marks the digest as delivered to `destination`, or postpones its retry if the destination has asked for a pause.
     fn record_result(&mut self, now_ms: u64, destination: Destination, result: &Result<(), DeliveryError>) {
         match (result, self.undelivered.get_mut(&destination)) {
             (Ok(()), _) => drop(self.undelivered.remove(&destination)),
@@ -124,13 +126,13 @@ impl DigestSchedule {
     }
 
     /// Whether [`Self::send_due`] has anything to do.
-    pub fn is_due(&self, page: &PageSettings) -> bool {
-        self.due_changes(page).is_some()
+    pub fn is_due(&self, settings: &PageSettings) -> bool {
+        self.due_changes(settings).is_some()
     }
 
     /// Makes one attempt at each destination whose digest is due.
-    pub async fn send_due(&mut self, page: &PageSettings, courier: &Courier) {
-        let Some((state, notices)) = self.due_changes(page) else { return };
+    pub async fn send_due(&mut self, settings: &PageSettings, courier: &Courier) {
+        let Some((state, notices)) = self.due_changes(settings) else { return };
         self.state = state;
         self.saved.write(&self.state);
 
@@ -143,7 +145,7 @@ impl DigestSchedule {
         while let Some(Ok((destination, result))) = attempts.join_next().await {
             match &result {
                 Ok(()) => tracing::info!(%destination, "daily digest delivered"),
-                Err(failure) => tracing::warn!(%destination, error = failure.why, "cannot deliver the daily digest"),
+                Err(failure) => tracing::warn!(%destination, error = failure.reason, "cannot deliver the daily digest"),
             }
             self.state.record_result(clock::unix_ms(), destination, &result);
             self.saved.write(&self.state);
@@ -151,9 +153,9 @@ impl DigestSchedule {
     }
 
     /// The next state, and the notices to send now. `None` if nothing changes, or the node has only just booted.
-    fn due_changes(&self, page: &PageSettings) -> Option<(ScheduleState, Vec<Notice>)> {
+    fn due_changes(&self, settings: &PageSettings) -> Option<(ScheduleState, Vec<Notice>)> {
         let mut state = self.state.clone();
-        let notices = state.take_due(&local_time(clock::unix_ms(), &TimeZone::system()), page);
+        let notices = state.take_due(&local_time(clock::unix_ms(), &TimeZone::system()), settings);
 
         let has_booted = clock::now().saturating_since(BootTime::ZERO) >= BOOT_WAIT;
         if !has_booted || state == self.state {

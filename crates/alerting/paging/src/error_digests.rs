@@ -13,7 +13,7 @@ use zeta_bft_host::stored::StoredFile;
 const MAX_BYTES: u64 = 64 * 1024;
 
 fn digests_file(paths: &Paths) -> StoredFile<BTreeMap<String, ErrorDigest>> {
-    StoredFile::new(paths.run().join("page/error-digests.json")).max_bytes(MAX_BYTES).no_follow().public()
+    StoredFile::new(paths.run().join("page/error-digests.json")).with_max_bytes(MAX_BYTES).no_follow().public()
 }
 
 /// The latest digest of each subject. Empty if the file is missing or invalid.

@@ -24,6 +24,7 @@ pub(crate) const TEST_CAUSE: &str = "test";
 /// The `cause` and the `status` of the daily digest.
 const DIGEST: &str = "digest";
 
+/// One message to one destination: a page, an update, a digest, or the news that a problem is resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     /// Identifies the notice across all attempts and destinations.
@@ -129,7 +130,7 @@ impl Notice {
         }
     }
 
-    pub fn to_page(&self) -> Page {
+    pub fn to_legacy_page(&self) -> Page {
         Page {
             cause: self.topic.cause.clone(),
             subject: self.topic.subject_or_node().to_owned(),
@@ -225,6 +226,7 @@ impl PageMessage {
         self.text.outage.as_ref()?.since_ms
     }
 
+    /// The first 8 bytes of the diagnosis's hash, which show whether it has changed. `None` without a diagnosis.
     pub(crate) fn diagnosis_digest(&self) -> Option<u64> {
         let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
         bytes.first_chunk().copied().map(u64::from_be_bytes)
@@ -243,7 +245,8 @@ pub struct Ack {
 /// The name of a page in a suggested command, such as `zeta-bft ack NAME`. It needs no shell quoting.
 pub(crate) fn short_name(topic: &Topic) -> &str {
     let is_plain = |reason: &str| {
-        !reason.starts_with('-') && reason.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
+        !reason.starts_with('-')
+            && reason.chars().all(|character| character.is_ascii_alphanumeric() || "/._-".contains(character))
     };
     match (&topic.subject, &topic.reason) {
         (Some(subject), _) => subject,
@@ -265,7 +268,7 @@ pub enum RetryAdvice {
 /// Why a delivery failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryError {
-    pub why: String,
+    pub reason: String,
     pub retry: RetryAdvice,
 }
 
@@ -277,16 +280,16 @@ impl DeliveryError {
     /// applies.
     pub fn to_line(&self) -> String {
         match self.retry {
-            RetryAdvice::Soon => self.why.clone(),
-            RetryAdvice::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.why),
-            RetryAdvice::Rejected => format!("[rejected] {}", self.why),
+            RetryAdvice::Soon => self.reason.clone(),
+            RetryAdvice::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.reason),
+            RetryAdvice::Rejected => format!("[rejected] {}", self.reason),
         }
     }
 
     /// Decodes [`Self::to_line`]. A line without a valid prefix is a failure that is retried soon.
     pub fn from_line(line: &str) -> Self {
         let (retry, why) = Self::split_retry_prefix(line).unwrap_or((RetryAdvice::Soon, line));
-        Self { why: untrusted::safe_line(why), retry }
+        Self { reason: untrusted::safe_line(why), retry }
     }
 
     fn split_retry_prefix(line: &str) -> Option<(RetryAdvice, &str)> {
@@ -302,7 +305,7 @@ impl DeliveryError {
 
 impl<T: Into<String>> From<T> for DeliveryError {
     fn from(why: T) -> Self {
-        Self { why: why.into(), retry: RetryAdvice::Soon }
+        Self { reason: why.into(), retry: RetryAdvice::Soon }
     }
 }
 

@@ -24,7 +24,7 @@ mod test_page;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use dispatch::Dispatcher;
+pub use dispatch::NoticeDispatcher;
 pub use link::{PageChange, PagerSettings, WardenLink};
 pub use queue::DeliveryQueue;
 pub use sent::SentAlerts;
@@ -128,19 +128,20 @@ struct PagerTask<W> {
     routes: PageRoutes,
     alerter: Alerter,
     /// The agents' warnings, by subject. `None` until they are first read.
-    reports: Option<BTreeMap<String, WarningReports>>,
+    warning_reports: Option<BTreeMap<String, WarningReports>>,
     /// The problems of the last survey.
-    listed: Vec<ListedProblem>,
+    listed_problems: Vec<ListedProblem>,
     sent: SentAlerts,
     queue: DeliveryQueue,
     heartbeat: HeartbeatSchedule,
     reload_at: Timestamp,
     /// Whether the spool file of saved alerts has been read. The file must not be overwritten until then.
-    loaded: bool,
-    saved: watch::Sender<Vec<u8>>,
+    is_spool_loaded: bool,
+    spool_bytes: watch::Sender<Vec<u8>>,
 }
 
-/// Runs until `shutdown`, then saves open alerts and undelivered notices.
+/// Runs the pager task: handles its events, and starts the deliveries and heartbeats that are due. On `shutdown`, it
+/// waits briefly until the open alerts and undelivered notices are saved.
 pub async fn run(
     settings: PagerSettings,
     pager: Pager,
@@ -157,8 +158,8 @@ pub async fn run(
     ));
     let mut task = PagerTask {
         alerter: Alerter::new(settings.alerter.clone(), now()),
-        reports: None,
-        listed: Vec::new(),
+        warning_reports: None,
+        listed_problems: Vec::new(),
         sent: SentAlerts::default(),
         routes: settings.routes.clone(),
         settings,
@@ -167,8 +168,8 @@ pub async fn run(
         queue: DeliveryQueue::default(),
         heartbeat: HeartbeatSchedule::default(),
         reload_at: clock::now() + RELOAD_INTERVAL,
-        loaded: false,
-        saved,
+        is_spool_loaded: false,
+        spool_bytes: saved,
     };
 
     for event in receive_until_spool_loaded(&mut events).await {
@@ -195,19 +196,19 @@ pub async fn run(
 /// Receives events until the spool is loaded, or for [`DISK_TIMEOUT`], and returns them with the spool's event first.
 /// A new warden thus continues the saved outages, instead of paging for them again.
 async fn receive_until_spool_loaded(events: &mut mpsc::UnboundedReceiver<PagerEvent>) -> Vec<PagerEvent> {
-    let mut first = Vec::new();
+    let mut received = Vec::new();
     let receive = async {
         while let Some(event) = events.recv().await {
             if matches!(event, PagerEvent::Loaded(_)) {
-                first.insert(0, event);
+                received.insert(0, event);
                 return;
             }
-            first.push(event);
+            received.push(event);
         }
     };
 
     let _ = tokio::time::timeout(DISK_TIMEOUT, receive).await;
-    first
+    received
 }
 
 fn log_page(topic: &Topic, text: &PageText) {
@@ -221,13 +222,13 @@ fn now() -> ClockReading {
 impl<W: WardenLink> PagerTask<W> {
     fn next_wakeup(&self) -> Timestamp {
         let heartbeat = self.heartbeat.next_due(self.routes.heartbeat_interval);
-        [self.queue.next_attempt(), heartbeat].into_iter().flatten().fold(self.reload_at, Timestamp::min)
+        [self.queue.next_attempt_time(), heartbeat].into_iter().flatten().fold(self.reload_at, Timestamp::min)
     }
 
     async fn handle(&mut self, event: PagerEvent) {
         match event {
             PagerEvent::Surveyed(survey) => self.on_survey(&survey).await,
-            PagerEvent::Warnings(reports) => self.reports = Some(reports),
+            PagerEvent::Warnings(reports) => self.warning_reports = Some(reports),
             PagerEvent::Diagnosis(topics, text) => self.sent.set_diagnosis(&topics, text.as_deref()),
             PagerEvent::Test(test, answer) => match self.reload_routes().await {
                 Ok(()) => drop(tokio::spawn(test_page::send(
@@ -241,7 +242,7 @@ impl<W: WardenLink> PagerTask<W> {
                 Err(why) => drop(answer.send(Err(why))),
             },
             PagerEvent::Ack(order, answer) => {
-                let headlines = order.apply(&mut self.sent, &self.listed, clock::unix_ms());
+                let headlines = order.apply(&mut self.sent, &self.listed_problems, clock::unix_ms());
                 self.publish_and_save();
                 drop(answer.send(headlines));
             }
@@ -259,10 +260,11 @@ impl<W: WardenLink> PagerTask<W> {
         }
     }
 
+    /// Continues with the open alerts, undelivered notices and alerter's memory that the previous warden saved.
     fn restore_from_spool(&mut self, spool: Spool) {
-        self.loaded = true;
+        self.is_spool_loaded = true;
         // Store the loaded content without waking the writer task, so that the file is rewritten only after a change.
-        self.saved.send_if_modified(|saved| {
+        self.spool_bytes.send_if_modified(|saved| {
             *saved = spool.to_bytes();
             false
         });
@@ -281,9 +283,9 @@ impl<W: WardenLink> PagerTask<W> {
     /// Steps the alerter with the node's present state, and queues the notices that it returns.
     async fn on_survey(&mut self, survey: &NodeSurvey) {
         let now = now();
-        let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.reports.as_ref());
+        let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.warning_reports.as_ref());
         let notices = self.alerter.step(now, AlerterFacts { warden: &survey.facts, node: &node });
-        self.listed = node.listed;
+        self.listed_problems = node.listed_problems;
         self.warden.set_starts(self.alerter.problem_starts());
 
         if !notices.is_empty() {
@@ -318,8 +320,8 @@ impl<W: WardenLink> PagerTask<W> {
         }
     }
 
-    fn dispatcher(&mut self, now: ClockReading) -> Dispatcher<'_> {
-        Dispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
+    fn dispatcher(&mut self, now: ClockReading) -> NoticeDispatcher<'_> {
+        NoticeDispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
     fn announce_open_pages(&self) {
@@ -327,6 +329,8 @@ impl<W: WardenLink> PagerTask<W> {
         self.warden.pages_changed(PageChange::StillOpen(open));
     }
 
+    /// Reads the page destinations from the configuration again, and drops the notices for those that are gone. After
+    /// an error, the last known destinations stay.
     async fn reload_routes(&mut self) -> Result<(), String> {
         self.reload_at = clock::now() + RELOAD_INTERVAL;
         let paths = self.settings.paths.clone();
@@ -346,11 +350,13 @@ impl<W: WardenLink> PagerTask<W> {
         }
     }
 
+    /// Whether every destination has failed to take a notice for so long that heartbeats must stop.
     fn are_pages_stuck(&self) -> bool {
         let limit = heartbeat::STUCK_LIMIT.min(self.settings.alerter.timing.page_interval);
         self.queue.is_stuck(clock::unix_ms(), &self.routes.all, limit)
     }
 
+    /// Sends a heartbeat in the background, unless pages are stuck. The outcome comes back as an event.
     fn start_heartbeat(&self) {
         let pager = self.pager.clone();
         if self.are_pages_stuck() {
@@ -363,7 +369,7 @@ impl<W: WardenLink> PagerTask<W> {
     }
 
     fn start_deliveries(&mut self) {
-        if self.heartbeat.take_due(clock::now(), self.routes.heartbeat_interval) {
+        if self.heartbeat.try_start(clock::now(), self.routes.heartbeat_interval) {
             self.start_heartbeat();
         }
         while let Some(notice) = self.queue.take_due(clock::now()) {
@@ -392,15 +398,15 @@ impl<W: WardenLink> PagerTask<W> {
         self.warden.set_undelivered(undelivered.count);
         self.pager.undelivered.send_replace(undelivered);
 
-        if self.loaded {
+        if self.is_spool_loaded {
             let mut spool = Spool::snapshot(&self.sent, &self.queue).with_memory(self.alerter.memory());
             if self.routes.all.is_empty() {
                 spool.alerts.clear();
             }
 
             let bytes = spool.to_bytes();
-            if *self.saved.borrow() != bytes {
-                self.saved.send_replace(bytes);
+            if *self.spool_bytes.borrow() != bytes {
+                self.spool_bytes.send_replace(bytes);
             }
         }
     }

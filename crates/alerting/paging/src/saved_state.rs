@@ -17,8 +17,9 @@ pub(crate) struct SavedState<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> SavedState<T> {
+    /// Locates the two copies of the state file `name`. It does not read them.
     pub(crate) fn new(paths: &Paths, name: &str) -> Self {
-        let file = |directory: &Path| StoredFile::new(directory.join(name)).max_bytes(MAX_BYTES);
+        let file = |directory: &Path| StoredFile::new(directory.join(name)).with_max_bytes(MAX_BYTES);
         Self {
             runtime: (ServiceManager::for_paths(paths) == ServiceManager::Systemd)
                 .then(|| file(&paths.run().join("page"))),

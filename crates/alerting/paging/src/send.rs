@@ -22,45 +22,52 @@ use zeta_bft_host::paths::Paths;
 /// Makes one attempt at delivering `notice`.
 pub async fn deliver(
     paths: &Paths,
-    page: &PageSettings,
+    settings: &PageSettings,
     origin: PageOrigin<'_>,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
     let missing = || format!("[page] has no `{}`", notice.destination);
     match notice.destination {
-        to if notice.is_digest() && !page.digest_destinations().contains(&to) => Err("it takes no digest".into()),
+        to if notice.is_digest() && !settings.digest_destinations().contains(&to) => Err("it takes no digest".into()),
         // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
-        Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => Ok(()),
-        Destination::Program => command::run(page.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await,
-        other => deliver_over_http(paths, page, origin, page.addresses.get(&other).ok_or_else(missing)?, notice).await,
+        Destination::Program if notice.ended_ms.is_some() && !settings.runs_command_when_resolved => Ok(()),
+        Destination::Program => {
+            command::run(settings.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await
+        }
+        other => {
+            deliver_over_http(paths, settings, origin, settings.addresses.get(&other).ok_or_else(missing)?, notice)
+                .await
+        }
     }
 }
 
+/// Reads the destination's secret URL and token, if it has any, and sends `notice` within the HTTP time limit. An error
+/// names a secret URL only by its file.
 async fn deliver_over_http(
     paths: &Paths,
-    page: &PageSettings,
+    settings: &PageSettings,
     origin: PageOrigin<'_>,
     address: &DestinationAddress,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
     let secret = |kind| SecretFile::new(paths, notice.destination, kind);
-    let (url, shown) = match address {
+    let (url, shown_url) = match address {
         DestinationAddress::Public(url) => (url.clone(), format!("{url:?}")),
         DestinationAddress::Secret { line, lines } => {
             let file = secret("url");
-            let shown = format!("the URL in {}", file.source.display());
+            let shown_url = format!("the URL in {}", file.source.display());
             let urls = read_secret(&file, *lines)?;
             let text = urls.get(*line).ok_or_else(|| format!("{} is missing or empty", file.source.display()))?;
-            (Url::parse(text).map_err(|problem| format!("{shown} {problem}"))?, shown)
+            (Url::parse(text).map_err(|problem| format!("{shown_url} {problem}"))?, shown_url)
         }
     };
 
     let token = if notice.destination.takes_token() { read_secret(&secret("token"), 1)?.pop() } else { None };
     let request =
-        services::build_request(origin, notice, url, token).map_err(|problem| format!("{shown} {problem}"))?;
+        services::build_request(origin, notice, url, token).map_err(|problem| format!("{shown_url} {problem}"))?;
 
-    let timed_out = || format!("no response within {}", humantime::format_duration(page.http_limit)).into();
-    let sent = tokio::time::timeout(page.http_limit, client::send(request, page.ca.as_deref())).await;
+    let timed_out = || format!("no response within {}", humantime::format_duration(settings.http_timeout)).into();
+    let sent = tokio::time::timeout(settings.http_timeout, client::send(request, settings.ca.as_deref())).await;
     let sent = sent.unwrap_or_else(|_| Err(timed_out()));
-    sent.map_err(|failure| DeliveryError { why: format!("{shown}: {}", failure.why), ..failure })
+    sent.map_err(|failure| DeliveryError { reason: format!("{shown_url}: {}", failure.reason), ..failure })
 }

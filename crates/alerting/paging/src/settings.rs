@@ -27,16 +27,16 @@ pub struct PageSettings {
     pub heartbeat_interval: Option<Duration>,
     /// A file of CA certificates to trust in addition to the system's.
     pub ca: Option<PathBuf>,
-    pub http_limit: Duration,
+    pub http_timeout: Duration,
     pub command: Option<CommandSettings>,
     /// Whether the page command also runs when a problem is resolved.
-    pub command_resolved: bool,
+    pub runs_command_when_resolved: bool,
     /// Whether pages have the severity of their cause. Otherwise all are critical.
-    pub severities: bool,
+    pub has_severities: bool,
     /// The local time of the daily digest.
     pub digest_time: Option<Time>,
-    pub webhook_digest: bool,
-    pub command_digest: bool,
+    pub sends_digest_to_webhook: bool,
+    pub sends_digest_to_command: bool,
 }
 
 impl PageSettings {
@@ -50,8 +50,8 @@ impl PageSettings {
     pub fn digest_destinations(&self) -> Vec<Destination> {
         let takes_digest = |to: &Destination| match to {
             Destination::Ntfy | Destination::Slack | Destination::Discord | Destination::Telegram => true,
-            Destination::Webhook => self.webhook_digest,
-            Destination::Program => self.command_digest,
+            Destination::Webhook => self.sends_digest_to_webhook,
+            Destination::Program => self.sends_digest_to_command,
             Destination::Alertmanager(_) | Destination::PagerDuty | Destination::Heartbeat => false,
         };
         self.destinations().into_iter().filter(takes_digest).collect()
@@ -60,9 +60,16 @@ impl PageSettings {
     /// The part of these settings that the warden needs. It has no address or command.
     pub fn routes(&self) -> PageRoutes {
         let all = self.destinations();
-        let resolving = all.iter().copied().filter(|to| *to != Destination::Program || self.command_resolved).collect();
+        let resolving =
+            all.iter().copied().filter(|to| *to != Destination::Program || self.runs_command_when_resolved).collect();
         let digest = self.digest_destinations();
-        PageRoutes { all, resolving, digest, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
+        PageRoutes {
+            all,
+            resolving,
+            digest,
+            heartbeat_interval: self.heartbeat_interval,
+            has_severities: self.has_severities,
+        }
     }
 }
 

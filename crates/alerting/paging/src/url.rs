@@ -6,7 +6,7 @@ use std::fmt;
 /// An HTTP or HTTPS URL. Path and login can be secrets, so `Debug` leaves them out.
 #[derive(Clone)]
 pub struct Url {
-    pub tls: bool,
+    pub is_https: bool,
     /// A DNS name, or an IP address without brackets.
     pub host: String,
     pub port: u16,
@@ -49,7 +49,7 @@ impl Url {
         };
 
         Ok(Self {
-            tls,
+            is_https: tls,
             host: host.to_owned(),
             port: port.ok_or("must have a port from 1 to 65535, or none")?,
             authority: authority.to_owned(),
@@ -62,7 +62,7 @@ impl Url {
 
 impl fmt::Debug for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.tls { "https" } else { "http" }, self.authority)
+        write!(f, "{}://{}", if self.is_https { "https" } else { "http" }, self.authority)
     }
 }
 

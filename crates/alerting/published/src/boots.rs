@@ -35,7 +35,7 @@ impl Boot {
         let gap = match self.gap_ms() {
             None => "unknown length".to_owned(),
             Some(gap_ms) if self.is_gap_exact => human_duration(Duration::from_millis(gap_ms)),
-            // `span` rounds down, to seconds or minutes.
+            // `human_duration` rounds down, to seconds or minutes.
             Some(gap_ms @ ..120_000) => {
                 format!("at most {}", human_duration(Duration::from_secs(gap_ms.div_ceil(1000))))
             }

@@ -14,7 +14,7 @@ mod rendering;
 mod tests;
 
 pub use rendering::{HEADING, render, render_with_quotes};
-pub use zeta_bft_core::protocol::runbook::question::ANSWER_LIMIT;
+pub use zeta_bft_core::protocol::runbook::question::MODEL_ANSWER_TIMEOUT;
 pub use zeta_bft_net::grpc::sizes::MAX_EVIDENCE;
 
 use quotes::NormalisedEvidence;
@@ -118,6 +118,8 @@ fn parse_answer(answer: &str) -> Result<UncheckedAnswer, &'static str> {
 }
 
 impl UncheckedAnswer {
+    /// Turns the answer into a reply, if it has a cause and a next step, all its quotes are in `evidence`, and at least
+    /// one of them is not trivial. An unknown cause needs none of that. The error says why the answer is dropped.
     fn check(self, evidence: &str) -> Result<ModelReply, &'static str> {
         let cause = untrusted::safe_line(&self.cause);
         if cause.trim_end_matches('.').eq_ignore_ascii_case(UNKNOWN) {
@@ -148,14 +150,16 @@ impl UncheckedAnswer {
 
 impl Diagnosis {
     fn shares_evidence_with(&self, other: &Self) -> bool {
-        !self.lines.is_disjoint(&other.lines)
-            || self.evidence.iter().any(|own| other.evidence.iter().any(|theirs| quotes::overlap(own, theirs)))
+        let shares_line = !self.lines.is_disjoint(&other.lines);
+        let is_quoted_by_other =
+            |quote: &String| other.evidence.iter().any(|theirs| quotes::either_contains_other(quote, theirs));
+        shares_line || self.evidence.iter().any(is_quoted_by_other)
     }
 }
 
 /// Whether there are several diagnoses, and every two of them quote a common line or text. Their causes may still
 /// differ.
-pub fn quote_same_evidence(opinions: &[Opinion]) -> bool {
+pub fn do_all_quote_same_evidence(opinions: &[Opinion]) -> bool {
     let all: Vec<_> = opinions.iter().filter_map(|opinion| opinion.reply.diagnosis()).collect();
     all.len() > 1 && all.iter().all(|one| all.iter().all(|other| one.shares_evidence_with(other)))
 }

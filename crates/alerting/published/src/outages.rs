@@ -172,7 +172,7 @@ impl Default for OutageRecord {
 }
 
 pub fn stored_file(paths: &Paths) -> StoredFile<OutageRecord> {
-    StoredFile::new(paths.journal().with_file_name(FILE_NAME)).max_bytes(MAX_BYTES)
+    StoredFile::new(paths.journal().with_file_name(FILE_NAME)).with_max_bytes(MAX_BYTES)
 }
 
 pub fn published_file(paths: &Paths) -> PolledFile<OutageRecord> {
@@ -215,7 +215,7 @@ impl OutageRecord {
     }
 
     /// Whether `outage` spans the gap before a boot. Its downtime leaves that gap out.
-    pub fn has_reboot_in(&self, outage: &RecordedOutage) -> bool {
+    pub fn had_reboot_during(&self, outage: &RecordedOutage) -> bool {
         let time = outage.start_ms..outage.end.map_or(u64::MAX, |end| end.at_ms);
         self.boots.iter().any(|boot| time.contains(&boot.last_seen_ms.unwrap_or(boot.at_ms)))
     }
@@ -234,7 +234,8 @@ impl SubjectHistory {
         }
     }
 
-    /// The recorded time from `from_ms` on. The states of a merged span have their true lengths, but not their order.
+    /// Splits the recorded time from `from_ms` on into periods of one state each. The present state lasts until
+    /// `until_ms`. The states of a merged span have their true lengths, but not their order.
     pub fn periods(&self, from_ms: u64, until_ms: u64) -> Vec<UptimePeriod> {
         let mut periods = Vec::new();
         for span in self.spans.iter().copied().chain(self.present_span(until_ms)) {
@@ -255,11 +256,14 @@ impl SubjectHistory {
     /// The outages that lasted until `from_ms` or later. The downtime of an open one is counted up to `until_ms`.
     pub fn outages_since(&self, from_ms: u64, until_ms: u64) -> impl Iterator<Item = RecordedOutage> {
         let present_ms = self.present_span(until_ms).map_or(0, |span| span.down_ms);
-        let completed = move |outage: &RecordedOutage| RecordedOutage {
+        let with_present_downtime = move |outage: &RecordedOutage| RecordedOutage {
             down_ms: outage.down_ms.saturating_add(if outage.end.is_none() { present_ms } else { 0 }),
             ..outage.clone()
         };
-        self.outages.iter().filter(move |outage| outage.end.is_none_or(|end| end.at_ms >= from_ms)).map(completed)
+        self.outages
+            .iter()
+            .filter(move |outage| outage.end.is_none_or(|end| end.at_ms >= from_ms))
+            .map(with_present_downtime)
     }
 
     /// Like [`Self::outages_since`], with the outages that share a page merged into one.
@@ -284,7 +288,9 @@ impl SubjectHistory {
 
     /// The repairs of `outage` in words, such as `restart: did not help (2 times)`. Equal ones are listed once.
     pub fn repair_summary(&self, outage: &RecordedOutage) -> Vec<String> {
-        let repairs: Vec<_> = self.repairs_during(outage).map(|it| (&it.action, it.result.text())).collect();
+        let repairs: Vec<_> =
+            self.repairs_during(outage).map(|repair| (&repair.action, repair.result.text())).collect();
+        // Old repairs are dropped from the record, but stay in the outage's count.
         let mut parts = match (outage.repair_count as usize).saturating_sub(repairs.len()) {
             0 if repairs.is_empty() => vec!["no repair".to_owned()],
             0 => Vec::new(),

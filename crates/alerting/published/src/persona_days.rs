@@ -19,6 +19,7 @@ const KEPT_HOURS: usize = 32;
 const KEPT_PERSONAS: usize = 16;
 pub const MAX_BYTES: u64 = 80 * 1024;
 
+/// Each persona's ticks by the hour, and its last answer to the node's brief.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersonaDays(BTreeMap<String, HourlyActivity>);
 
@@ -80,7 +81,8 @@ pub fn day_file(paths: &Paths, member: &PersonaId) -> PolledFile<PersonaDays> {
 }
 
 impl PersonaDays {
-    /// Adds a tick that ended at `at_ms`. Without a `report`, the last one stays.
+    /// Adds a tick that ended at `at_ms`. Without a `report`, the last one stays. The oldest hour, and the persona that
+    /// has been idle longest, are dropped once there are too many.
     pub fn add_tick(&mut self, persona: &str, at_ms: u64, tick: TickCounts, report: Option<BriefAnswer>) {
         let day = self.0.entry(persona.to_owned()).or_default();
         let hour = at_ms / HOUR_MS;
@@ -109,6 +111,7 @@ impl PersonaDays {
         hours.fold(TickCounts::default(), |sum, (_, counts)| sum.plus(*counts))
     }
 
+    /// The persona's last answer to the node's brief. It is masked again, because the persona can write the file.
     pub fn last_report(&self, persona: &str) -> Option<BriefAnswer> {
         let stored = self.0.get(persona)?.report.as_ref()?;
         BriefAnswer::new(stored.at_ms, &stored.text)

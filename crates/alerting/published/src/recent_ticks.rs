@@ -13,6 +13,7 @@ const MIN_OUTAGES: usize = 3;
 /// This many successful or skipped ticks in a row clear the record.
 pub const RECOVERY_TICKS: usize = 5;
 
+/// Which of a persona's latest ticks failed, and whether they are reported as failing often.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentTicks {
@@ -41,6 +42,11 @@ pub struct FailingTicks {
 }
 
 impl RecentTicks {
+    /// Records a failed tick. A report begins once enough ticks have failed, in several separate outages, and they are
+    /// at least half of the remembered ones.
+    ///
+    /// `is_stopped_turn` says that the CLI only stopped the model's turn. If the report needs such ticks to reach its
+    /// minimum, it is only a warning.
     pub fn record_failure(&mut self, error: Option<String>, is_stopped_turn: bool) {
         self.push_result(true);
         self.ticks_since_failure = 0;
@@ -49,9 +55,9 @@ impl RecentTicks {
         let failed = self.failure_count();
         self.stopped_turns.insert(0, is_stopped_turn);
         self.stopped_turns.truncate(failed);
-        let others = failed - self.stopped_turns.iter().filter(|is_stopped| **is_stopped).count();
+        let real_failures = failed - self.stopped_turns.iter().filter(|is_stopped| **is_stopped).count();
         // A report that is an error is not lowered to a warning before it ends, so that its severity does not flap.
-        self.is_warning = others < MIN_FAILURES && (self.is_warning || !self.is_reported);
+        self.is_warning = real_failures < MIN_FAILURES && (self.is_warning || !self.is_reported);
 
         let outages = self.failures.split(|failed| !failed).filter(|outage| !outage.is_empty()).count();
         let have_half_failed = 2 * failed >= self.failures.len();
@@ -70,7 +76,8 @@ impl RecentTicks {
         self.advance_recovery();
     }
 
-    pub fn report(&self) -> Option<FailingTicks> {
+    /// The report that many of the latest ticks failed, while one is in force.
+    pub fn failure_report(&self) -> Option<FailingTicks> {
         if !self.is_reported {
             return None;
         }
@@ -83,6 +90,8 @@ impl RecentTicks {
         })
     }
 
+    /// Counts a tick that did not fail. Clears the record after [`RECOVERY_TICKS`] of them in a row, or if it has no
+    /// failure.
     fn advance_recovery(&mut self) {
         self.ticks_since_failure = self.ticks_since_failure.saturating_add(1);
         if self.ticks_since_failure >= RECOVERY_TICKS || self.failure_count() == 0 {
@@ -111,13 +120,13 @@ mod tests {
         let mut recent = RecentTicks::default();
         let mut changes = Vec::new();
         for (number, tick) in (1..).zip(ticks.chars()) {
-            let was_reported = recent.report().is_some();
+            let was_reported = recent.failure_report().is_some();
             match tick {
                 'F' => recent.record_failure(None, false),
                 '.' => recent.record_success(),
                 _ => recent.record_skip(),
             }
-            if recent.report().is_some() != was_reported {
+            if recent.failure_report().is_some() != was_reported {
                 changes.push(number);
             }
         }
@@ -142,7 +151,7 @@ mod tests {
                 recent.record_failure(None, failure == 'S');
                 recent.record_success();
             }
-            assert_eq!(recent.report().unwrap().is_warning, is_warning, "{failures}");
+            assert_eq!(recent.failure_report().unwrap().is_warning, is_warning, "{failures}");
         }
     }
 

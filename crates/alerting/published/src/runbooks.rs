@@ -16,7 +16,7 @@ pub fn publish(paths: &Paths, status: &RunbookOverview) -> io::Result<()> {
 }
 
 /// Removes the runbook status file that an earlier warden may have left.
-pub fn withdraw(paths: &Paths) {
+pub fn remove_status_file(paths: &Paths) {
     let _ = status_file(paths).remove();
 }
 

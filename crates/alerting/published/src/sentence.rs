@@ -48,6 +48,7 @@ enum SentencePart {
     Figure(Figure),
 }
 
+/// A text whose numbers are still values, so that several agents' readings can be merged before it is shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredSentence", into = "StoredSentence")]
 pub struct Sentence(Vec<SentencePart>);
@@ -82,12 +83,12 @@ impl Sentence {
             return (*first).clone();
         }
 
-        let middle = |position: usize| {
+        let median_part = |position: usize| {
             let mut parts: Vec<_> = sentences.iter().filter_map(|sentence| sentence.0.get(position)).collect();
             parts.sort();
             parts.get(parts.len() / 2).copied().cloned()
         };
-        Self((0..).map_while(middle).collect())
+        Self((0..).map_while(median_part).collect())
     }
 
     /// Limits the size and masks the words, for a sentence that is published or was read from a file.

@@ -8,6 +8,7 @@ use zeta_bft_untrusted as untrusted;
 /// The rejected files of this many restores are kept, each in a numbered directory.
 pub const REJECTED_SLOTS: u8 = 10;
 
+/// A wrapper's note that a persona's settings files are damaged or were restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsNote {
     /// The paths of the files, separated by commas.
@@ -20,6 +21,7 @@ pub struct SettingsNote {
     pub exposure: Option<RestrictionExposure>,
 }
 
+/// What the persona does while a restriction in its settings is not in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestrictionExposure {
@@ -48,6 +50,7 @@ pub enum SettingsDamage {
     Changed,
 }
 
+/// How far the restore of damaged settings has come, or what it waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SettingsStage {
@@ -79,18 +82,18 @@ pub enum SettingsStage {
 }
 
 impl SettingsDamage {
-    /// Describes the damage, as the words that follow the file's name. `has` is "has" or "had".
-    fn describe(self, has: &str) -> String {
+    /// Describes the damage, as the words that follow the file's name. `has_or_had` sets their tense.
+    fn describe(self, has_or_had: &str) -> String {
         match self {
-            Self::Syntax => format!("{has} a syntax error"),
-            Self::Hook => format!("{has} a new hook whose script cannot start"),
-            Self::McpServer => format!("{has} a new or changed MCP server that cannot start"),
-            Self::Rejected => format!("{has} a change that the CLI rejects"),
-            Self::Ignored => format!("{has} an invalid entry, for which the CLI ignores the whole file"),
-            Self::Deleted => format!("{has} been deleted or cut short by a tick"),
-            Self::Unreadable => format!("{has} become unreadable"),
+            Self::Syntax => format!("{has_or_had} a syntax error"),
+            Self::Hook => format!("{has_or_had} a new hook whose script cannot start"),
+            Self::McpServer => format!("{has_or_had} a new or changed MCP server that cannot start"),
+            Self::Rejected => format!("{has_or_had} a change that the CLI rejects"),
+            Self::Ignored => format!("{has_or_had} an invalid entry, for which the CLI ignores the whole file"),
+            Self::Deleted => format!("{has_or_had} been deleted or cut short by a tick"),
+            Self::Unreadable => format!("{has_or_had} become unreadable"),
             Self::Script => {
-                format!("(a hook's script) {has} been deleted, lost its run bit or been given a syntax error")
+                format!("(a hook's script) {has_or_had} been deleted, lost its run bit or been given a syntax error")
             }
             Self::Changed => "changed just before ticks began to fail".to_owned(),
         }

@@ -24,10 +24,11 @@ pub fn post_unit(post: u32) -> String {
 /// The number of guard posts in a policy; 0 without `[posts]`.
 pub fn count_posts(policy: &Policy) -> u32 {
     let is_guarded =
-        |post: &u32| policy.subject(&post_subject(*post)).is_some_and(|found| found.unit == post_unit(*post));
+        |post: &u32| policy.subject(&post_subject(*post)).is_some_and(|subject| subject.unit == post_unit(*post));
     (1..=MAX_POSTS).take_while(is_guarded).last().unwrap_or(0)
 }
 
+/// How many of a node's guard posts have a working persona, and with how many vendors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StaffingSummary {
     pub count: u32,

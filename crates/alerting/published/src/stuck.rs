@@ -7,13 +7,13 @@ use zeta_bft_untrusted as untrusted;
 
 /// A running tick that has printed nothing for some minutes. Its model may be thinking. Times are in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NoOutput {
+pub struct SilentTick {
     pub since_ms: u64,
     /// When the tick reaches its limit.
     pub ends_ms: u64,
 }
 
-impl NoOutput {
+impl SilentTick {
     /// Says how long the silence has lasted, and how long it may last. `None` once the tick must be over.
     pub fn text(self, now_ms: u64) -> Option<String> {
         let left = self.ends_ms.checked_sub(now_ms)?.div_ceil(60_000);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_core::protocol::forecast::Forecast;
+use zeta_bft_core::protocol::forecast::RestartForecast;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
@@ -22,6 +22,7 @@ const REWRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// An agent's warnings file is ignored once it is older than this.
 const MAX_FILE_AGE: Duration = Duration::from_secs(90);
 
+/// Something that an agent has found and the operator should know of, although no subject is down for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Warning {
     /// Distinguishes this warning from others with the same cause, and is sent as the page's reason. It must not
@@ -105,7 +106,7 @@ pub struct PublishedWarnings {
     pub unknown: BTreeMap<String, Vec<String>>,
     /// What the agent plans for a failing k3s.
     #[serde(default)]
-    pub forecast: Forecast,
+    pub forecast: RestartForecast,
     /// The mount points of the local disks that neither the agent nor a wrapper can measure. They are untrusted text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmeasured: Vec<String>,
@@ -135,6 +136,8 @@ impl PublishedWarnings {
         Self::read(&node_file(paths, persona), PageCause::NODE_WARNINGS)
     }
 
+    /// Reads an agent's warnings file, keeps only the warnings of `causes`, and makes their text safe to show. `None`
+    /// if the file is missing, invalid or stale.
     fn read(path: &Path, causes: &[PageCause]) -> Option<Self> {
         let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
         published.causes.retain(|name, _| causes.iter().any(|cause| cause.as_str() == name));
@@ -142,10 +145,14 @@ impl PublishedWarnings {
         Some(published)
     }
 
-    /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
+    /// Extracts the `CheckFails` warning about `subject`, if any, from an agent's [`probes_file`]. All other causes are
+    /// marked as not checked.
     fn probe_warnings_for(&self, subject: &SubjectName) -> Self {
-        let own = self.find(PageCause::CheckFails, subject.as_str());
-        let warnings = |cause: PageCause| (cause == PageCause::CheckFails).then(|| own.into_iter().cloned().collect());
+        let probe_warning = self.find(PageCause::CheckFails, subject.as_str());
+        let warnings = |cause: PageCause| match cause {
+            PageCause::CheckFails => Some(probe_warning.into_iter().cloned().collect()),
+            _ => None,
+        };
         let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
         Self { causes, ..Self::default() }
     }
@@ -158,7 +165,8 @@ impl PublishedWarnings {
         }
     }
 
-    pub fn unknown_keys(&self, cause: PageCause) -> &[String] {
+    /// The keys of the warnings of `cause` that the agent could not check.
+    pub fn unchecked_keys(&self, cause: PageCause) -> &[String] {
         self.unknown.get(cause.as_str()).map(Vec::as_slice).unwrap_or_default()
     }
 
@@ -192,7 +200,7 @@ struct BoardState {
 }
 
 impl WarningBoard {
-    pub fn new(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
+    pub fn for_subject(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
         Self::for_file(subject_file(paths, persona, subject))
     }
 
@@ -228,31 +236,32 @@ impl WarningBoard {
 
     /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
     /// warnings are then not resolved.
-    pub fn set_unknown(&self, cause: PageCause, keys: Vec<String>) {
+    pub fn set_unchecked_keys(&self, cause: PageCause, keys: Vec<String>) {
         let mut state = self.lock_state();
-        if state.published.unknown_keys(cause) != keys.as_slice() {
+        if state.published.unchecked_keys(cause) != keys.as_slice() {
             state.published.unknown.insert(cause.to_string(), keys);
             state.has_changed = true;
         }
     }
 
-    /// Both [`Self::set`] and [`Self::set_unknown`]. Pass `None` if the agent could not check.
-    pub fn set_checked(&self, cause: PageCause, checked: Option<CheckedWarnings>) {
+    /// Stores the result of a check for `cause`: the warnings that it found, and the keys that it could not rule out.
+    /// Pass `None` if the agent could not check at all.
+    pub fn set_check_result(&self, cause: PageCause, checked: Option<CheckedWarnings>) {
         let (warnings, undecided) = match checked {
             Some(checked) => (Some(checked.warnings), checked.undecided),
             None => (None, Vec::new()),
         };
-        self.set_unknown(cause, undecided);
+        self.set_unchecked_keys(cause, undecided);
         self.set(cause, warnings);
     }
 
-    pub fn set_forecast(&self, forecast: Forecast) {
+    pub fn set_forecast(&self, forecast: RestartForecast) {
         let mut state = self.lock_state();
         let earlier = std::mem::replace(&mut state.published.forecast, forecast);
         state.has_changed |= earlier != forecast;
     }
 
-    pub fn set_unmeasured(&self, mount_points: Vec<String>) {
+    pub fn set_unmeasured_disks(&self, mount_points: Vec<String>) {
         let mut state = self.lock_state();
         state.has_changed |= state.published.unmeasured != mount_points;
         state.published.unmeasured = mount_points;
@@ -262,7 +271,7 @@ impl WarningBoard {
     pub fn count(&self, cause: PageCause) -> Option<usize> {
         let state = self.lock_state();
         let count = state.published.warnings_for(cause)?.len();
-        if count == 0 && !state.published.unknown_keys(cause).is_empty() {
+        if count == 0 && !state.published.unchecked_keys(cause).is_empty() {
             return None;
         }
         Some(count)
@@ -275,12 +284,12 @@ impl WarningBoard {
             return Some(true);
         }
 
-        let is_unchecked = state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix));
+        let is_unchecked = state.published.unchecked_keys(cause).iter().any(|key| key.starts_with(prefix));
         if is_unchecked { None } else { Some(false) }
     }
 
     /// If the file is out of date, returns a blocking function that writes it.
-    pub fn pending_write(&self, now: Timestamp) -> Option<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
+    pub fn take_pending_write(&self, now: Timestamp) -> Option<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
         let mut state = self.lock_state();
         let is_old = now.saturating_since(Timestamp::from_nanos(state.published.taken_at)) >= REWRITE_INTERVAL;
         let has_changed = std::mem::take(&mut state.has_changed);
@@ -329,11 +338,11 @@ mod tests {
         let paths = Paths::below(dir.path());
         let otto = PersonaId::new("otto").unwrap();
         let subject = SubjectName::new("k3s").unwrap();
-        let board = WarningBoard::new(&paths, &otto, &subject);
+        let board = WarningBoard::for_subject(&paths, &otto, &subject);
         let path = subject_file(&paths, &otto, &subject);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
-        let writes = |seconds| board.pending_write(at(seconds)).map(|write| write().unwrap()).is_some();
+        let writes = |seconds| board.take_pending_write(at(seconds)).map(|write| write().unwrap()).is_some();
         assert_eq!([0, 5, 30].map(writes), [true, false, true]);
         board.set(CAUSE, Some(vec![warning("free\u{1b}[2J space"); 100]));
         assert_eq!([35, 40].map(writes), [true, false]);

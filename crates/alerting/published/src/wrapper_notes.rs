@@ -5,7 +5,7 @@
 use crate::recent_ticks::FailingTicks;
 use crate::runaway::RunawayTick;
 use crate::settings_note::SettingsNote;
-use crate::stuck::{NoOutput, StallCause, TimeoutNote};
+use crate::stuck::{SilentTick, StallCause, TimeoutNote};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,6 +21,7 @@ const MAX_DISK_BLOCKS: usize = 4;
 /// Fifteen lines of text, two for each disk block, and as much as two more for the keys and numbers.
 const MAX_BYTES: u64 = ((17 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
+/// The status details that a persona's wrapper publishes, for display only.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WrapperNotes {
@@ -45,7 +46,7 @@ pub struct WrapperNotes {
     pub stall_cause: Option<StallCause>,
     /// Set if the running tick has printed nothing for some minutes. That tick may be a guest's.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub no_output: Option<NoOutput>,
+    pub no_output: Option<SilentTick>,
     /// Set if the last tick failed at its limit. This is no part of its error line, by which failures are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeoutNote>,
@@ -121,6 +122,7 @@ pub enum CliChangeStage {
     },
 }
 
+/// A series of successful ticks in which the persona has made no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stall {
     /// The number of successful ticks since the last progress.
@@ -199,14 +201,15 @@ impl WrapperNotes {
         notes_file(paths, persona).write(&self.clone().sanitised())
     }
 
+    /// Reduces each untrusted text to one masked line, and limits the number of disk blocks and settings notes.
     fn sanitised(mut self) -> Self {
         let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         let call = self.calls.iter_mut().chain(&mut self.stalled_calls).map(|calls| &mut calls.call);
         let call = call.chain(self.stall_cause.iter_mut().flat_map(|cause| &mut cause.failed_call));
         let call = call.chain(self.timeout.iter_mut().flat_map(|timeout| &mut timeout.open_call));
-        for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call).chain(&mut self.unloaded_rules)
-        {
+        let errors = tick_error.chain(&mut self.failed_check).chain(&mut self.unloaded_rules);
+        for text in versions.chain(call).chain(errors) {
             *text = untrusted::safe_line(text);
         }
 
@@ -267,6 +270,7 @@ impl fmt::Display for SpentLimit {
     }
 }
 
+/// Formats millionths of a US dollar: in cents, unless the amount is whole dollars or less than a cent.
 fn format_dollars(micros: u64) -> String {
     let amount = micros as f64 / 1e6;
     if micros.is_multiple_of(1_000_000) || micros < 10_000 { format!("${amount}") } else { format!("${amount:.2}") }
@@ -318,7 +322,7 @@ mod tests {
                 calls: Some(FailedCallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stalled_calls: Some(FailedCallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stall_cause: Some(StallCause { ticks: u32::MAX, failed_call: Some(long()), is_same_call: true }),
-                no_output: Some(NoOutput { since_ms: u64::MAX, ends_ms: u64::MAX }),
+                no_output: Some(SilentTick { since_ms: u64::MAX, ends_ms: u64::MAX }),
                 timeout: Some(TimeoutNote { silence: Duration::MAX, open_call: Some(long()) }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),

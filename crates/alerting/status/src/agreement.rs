@@ -14,20 +14,20 @@ pub(crate) fn is_quorum<V: Ord>(authors: impl IntoIterator<Item = V>, quorum: us
     count_vendors(authors) >= quorum.max(1)
 }
 
-/// Groups `(vendor, report)` pairs by `alike`, and returns the group with the most vendors.
-pub fn largest_group<V: Ord + Copy, T: Copy>(reports: &[(V, T)], alike: impl Fn(T, T) -> bool) -> Vec<(V, T)> {
-    let group = |one: T| reports.iter().copied().filter(|(_, other)| alike(one, *other)).collect::<Vec<_>>();
+/// Groups `(vendor, report)` pairs by `are_alike`, and returns the group with the most vendors.
+pub fn largest_group<V: Ord + Copy, T: Copy>(reports: &[(V, T)], are_alike: impl Fn(T, T) -> bool) -> Vec<(V, T)> {
+    let group = |one: T| reports.iter().copied().filter(|(_, other)| are_alike(one, *other)).collect::<Vec<_>>();
     let groups = reports.iter().map(|(_, one)| group(*one));
     groups.max_by_key(|group| count_vendors(group.iter().map(|(vendor, _)| *vendor))).unwrap_or_default()
 }
 
-/// The [`largest_group`], if its vendors form a quorum.
+/// The largest group of `(vendor, report)` pairs that `are_alike`, if it has at least `quorum` distinct vendors.
 pub fn quorum_group<V: Ord + Copy, T: Copy>(
     reports: &[(V, T)],
     quorum: usize,
-    alike: impl Fn(T, T) -> bool,
+    are_alike: impl Fn(T, T) -> bool,
 ) -> Option<Vec<(V, T)>> {
-    let group = largest_group(reports, alike);
+    let group = largest_group(reports, are_alike);
     is_quorum(group.iter().map(|(vendor, _)| *vendor), quorum).then_some(group)
 }
 

@@ -5,7 +5,7 @@ use crate::attention::Attention;
 use crate::health;
 use crate::problems::{Problem, ProblemKind, Severity, slowness};
 use crate::prospect::{RepairProspect, SubjectContext};
-use crate::response::{SubjectSituation, respond};
+use crate::response::{SubjectSituation, decide_response};
 use crate::site::LocalSetup;
 use crate::span::OutageSpan;
 use crate::wording::{self, votes_missing};
@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{self, WardenFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
@@ -30,11 +30,11 @@ const MAX_AGENT_STEPS: usize = 2;
 #[derive(Clone, Copy)]
 pub(crate) struct WardenKnowledge<'a> {
     pub(crate) facts: &'a WardenFacts,
-    pub(crate) site: &'a LocalSetup,
+    pub(crate) setup: &'a LocalSetup,
     /// The problems that were found outside the protocol core.
-    pub(crate) others: &'a [Problem],
+    pub(crate) outside_problems: &'a [Problem],
     /// The span of a subject's outage.
-    pub(crate) span_of: &'a dyn Fn(&str) -> Option<OutageSpan>,
+    pub(crate) outage_span: &'a dyn Fn(&str) -> Option<OutageSpan>,
     pub(crate) now_ms: u64,
 }
 
@@ -43,51 +43,60 @@ pub(crate) struct WardenKnowledge<'a> {
 pub(crate) fn problems(
     view: &QuorumView,
     state: &WardenView,
-    background: ViewContext<'_>,
-    known: WardenKnowledge<'_>,
+    view_context: ViewContext<'_>,
+    knowledge: WardenKnowledge<'_>,
 ) -> Vec<Problem> {
-    let WardenKnowledge { facts, site, others, span_of, now_ms } = known;
+    let WardenKnowledge { facts, setup, outside_problems, outage_span, now_ms } = knowledge;
     let mut problems = Vec::new();
     if let Some(damage) = &state.journal_damage {
         let text = format!("all repairs are paused because the journal is unusable: {damage}");
         let problem = Problem::new(ProblemKind::Journal, Severity::Error, text, RESTORE_JOURNAL);
         // After a disk error, do not advise restoring the journal, which may be intact. The `damage` message already
         // says what to do.
-        problems.push(if background.disk_trouble { Problem { next_step: None, ..problem } } else { problem });
+        problems.push(if view_context.has_disk_trouble { Problem { next_step: None, ..problem } } else { problem });
     }
     if let Some((until, cause)) = state.frozen_until {
-        problems.push(freeze_problem(until.saturating_since(background.now), cause));
+        problems.push(freeze_problem(until.saturating_since(view_context.now), cause));
     }
-    let agents: Vec<_> = view.personas.iter().flat_map(|persona| agent_problems(persona, facts, site)).collect();
+    let agents: Vec<_> = view.personas.iter().flat_map(|persona| agent_problems(persona, facts, setup)).collect();
     problems.extend_from_slice(&agents);
     problems.extend(view.holds.iter().map(hold_problem));
 
-    let bring_back = slowness::prepend_load_advice(others, absent_agents_advice(&agents));
-    let scenes = view.subjects.iter().map(|subject| {
+    let agents_advice = slowness::prepend_load_advice(outside_problems, absent_agents_advice(&agents));
+    let contexts = view.subjects.iter().map(|subject| {
         let assessment = health::assess(view, subject);
-        SubjectContext { view, subject, assessment, site, span: span_of(&subject.name), now: background.now, now_ms }
+        SubjectContext {
+            view,
+            subject,
+            assessment,
+            setup,
+            span: outage_span(&subject.name),
+            now: view_context.now,
+            now_ms,
+        }
     });
     if view.vendors_live < view.threshold {
-        let down: Vec<_> = scenes.filter_map(|scene| problem_without_quorum(scene, facts, &bring_back)).collect();
-        problems.push(no_quorum_problem(view, &down, bring_back));
+        let down: Vec<_> =
+            contexts.filter_map(|context| problem_without_quorum(context, facts, &agents_advice)).collect();
+        problems.push(no_quorum_problem(view, &down, agents_advice));
         problems.extend(down);
         return problems;
     }
-    problems.extend(too_few_votes_problem(view, bring_back));
+    problems.extend(too_few_votes_problem(view, agents_advice));
 
-    let listed = [&problems, others].concat();
-    problems.extend(scenes.filter_map(|scene| {
-        let SubjectContext { subject, span, .. } = scene;
+    let listed = [&problems, outside_problems].concat();
+    problems.extend(contexts.filter_map(|context| {
+        let SubjectContext { subject, span, .. } = context;
         let prospect = match facts.subject(&subject.name) {
-            Some(facts) => RepairProspect::from_facts(scene, facts),
-            None => RepairProspect::from_view(view, subject, site),
+            Some(facts) => RepairProspect::from_facts(context, facts),
+            None => RepairProspect::from_view(view, subject, setup),
         };
         situation_problem(SubjectSituation {
             view,
             subject,
             prospect: &prospect,
             problems: &listed,
-            site,
+            setup,
             span,
             page: None,
             now_ms,
@@ -96,6 +105,8 @@ pub(crate) fn problems(
     problems
 }
 
+/// The warning that only crashes are repaired for the time that is `left`. `cause` is the protocol core's word for the
+/// reason of that freeze.
 fn freeze_problem(left: Duration, cause: &str) -> Problem {
     let (why, next_step) = match cause {
         "mass_accusation" => ("most subjects are reported down at once", Some(CHECK_HOST)),
@@ -107,9 +118,11 @@ fn freeze_problem(left: Duration, cause: &str) -> Problem {
 }
 
 /// Names the agents that cannot vote, and gives their next steps.
-fn absent_agents_advice(agents: &[Problem]) -> String {
+fn absent_agents_advice(agent_problems: &[Problem]) -> String {
     let mut steps = BTreeMap::new();
-    for (name, step) in agents.iter().filter_map(|problem| problem.key.as_deref().zip(problem.next_step.as_deref())) {
+    for (name, step) in
+        agent_problems.iter().filter_map(|problem| problem.key.as_deref().zip(problem.next_step.as_deref()))
+    {
         steps.entry(name).or_insert(step);
     }
     if steps.is_empty() {
@@ -123,8 +136,9 @@ fn absent_agents_advice(agents: &[Problem]) -> String {
     format!("Bring back each agent that cannot vote ({names}). {shown}")
 }
 
-/// The problem that too few vendors can vote. `down` are the problems of the subjects that are known to be down anyway.
-fn no_quorum_problem(view: &QuorumView, down: &[Problem], next_step: String) -> Problem {
+/// The problem that too few vendors can vote. It names the subjects whose health is therefore unknown: all but the
+/// agents and those in `down_problems`.
+fn no_quorum_problem(view: &QuorumView, down_problems: &[Problem], next_step: String) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
@@ -132,7 +146,8 @@ fn no_quorum_problem(view: &QuorumView, down: &[Problem], next_step: String) -> 
         format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
 
     let is_unseen = |subject: &&SubjectView| {
-        subject.kind != KindName::Agent && down.iter().all(|problem| problem.subject.as_ref() != Some(&subject.name))
+        subject.kind != KindName::Agent
+            && down_problems.iter().all(|problem| problem.subject.as_ref() != Some(&subject.name))
     };
     let unseen: Vec<_> = view.subjects.iter().filter(is_unseen).map(|subject| subject.name.as_str()).collect();
     if !unseen.is_empty() {
@@ -143,26 +158,28 @@ fn no_quorum_problem(view: &QuorumView, down: &[Problem], next_step: String) -> 
 
 /// The problem of a subject that the service manager shows to be down, which takes no quorum. An agent is listed for
 /// its vote instead.
-fn problem_without_quorum(scene: SubjectContext<'_>, facts: &WardenFacts, next_step: &str) -> Option<Problem> {
-    let subject = scene.subject;
+fn problem_without_quorum(context: SubjectContext<'_>, facts: &WardenFacts, next_step: &str) -> Option<Problem> {
+    let subject = context.subject;
     let name = &subject.name;
     let facts = facts.subject(name)?;
     if facts.health != facts::SubjectHealth::Down || subject.kind == KindName::Agent {
         return None;
     }
 
-    let state = match facts.restarts {
-        Some(restarts) if restarts.is_crash_loop => "it keeps crashing",
-        _ if subject.pid.is_none() => "it is down",
-        _ => return None,
+    let state = if facts.restarts.is_some_and(|restarts| restarts.is_crash_loop) {
+        "it keeps crashing"
+    } else if subject.pid.is_none() {
+        "it is down"
+    } else {
+        return None;
     };
 
-    let prospect = RepairProspect::from_facts(scene, facts);
+    let prospect = RepairProspect::from_facts(context, facts);
     let text =
         format!("{name}: failing: {}", prospect.explanation.as_ref().map_or(state, |explanation| &explanation.text));
     Some(Problem {
         repair: prospect.repair.clone(),
-        is_explained: prospect.explanation.is_some(),
+        is_explained_by_warden: prospect.explanation.is_some(),
         prospect: Some(prospect),
         ..Problem::new(ProblemKind::Failing, Severity::Error, text, next_step)
             .with_subject(name)
@@ -170,6 +187,7 @@ fn problem_without_quorum(scene: SubjectContext<'_>, facts: &WardenFacts, next_s
     })
 }
 
+/// The warning about the subjects whose repair lacks votes, which a negative `margin` shows. `None` if there are none.
 fn too_few_votes_problem(view: &QuorumView, next_step: String) -> Option<Problem> {
     let names: Vec<_> =
         view.subjects.iter().filter(|subject| subject.margin < 0).map(|subject| subject.name.as_str()).collect();
@@ -182,19 +200,19 @@ fn too_few_votes_problem(view: &QuorumView, next_step: String) -> Option<Problem
 }
 
 /// One problem for each reason why the persona's agent cannot vote.
-fn agent_problems(persona: &PersonaView, facts: &WardenFacts, site: &LocalSetup) -> Vec<Problem> {
+fn agent_problems(persona: &PersonaView, facts: &WardenFacts, setup: &LocalSetup) -> Vec<Problem> {
     let name = &persona.persona;
     let mut problems = Vec::new();
     let problem = |text: String, next_step: String| Problem {
         key: Some(name.clone()),
         ..Problem::new(ProblemKind::Agent, Severity::Warning, text, next_step)
     };
-    if site.lacks_persona(name) {
+    if setup.lacks_persona(name) {
         let text =
             format!("{name} is an absent voter: it is in the roster but not configured. The quorum is unchanged");
         let next_step = format!(
             "To bring it back, {}. To remove it from the roster, run `zeta-bft apply --operator-key FILE`.",
-            platform().add_persona_advice(name)
+            current_platform().add_persona_advice(name)
         );
         return vec![Problem { attention: Some(Attention::Needed), ..problem(text, next_step) }];
     }
@@ -228,10 +246,10 @@ fn agent_problems(persona: &PersonaView, facts: &WardenFacts, site: &LocalSetup)
     let agent = format!("{name}/agent");
     let next_step = match facts.subject(&agent) {
         Some(unit) if unit.health == (facts::SubjectHealth::Stopped { is_own_stop: true }) => {
-            advice::stopped_agent_advice(name, site)
+            advice::stopped_agent_advice(name, setup)
         }
-        Some(unit) if unit.failing_agent_restarts().is_some() => advice::restarting_agent_advice(&agent, site),
-        _ => advice::silent_agent_advice(name, site),
+        Some(unit) if unit.failing_agent_restarts().is_some() => advice::restarting_agent_advice(&agent, setup),
+        _ => advice::silent_agent_advice(name, setup),
     };
     problems.push(problem(silence, next_step).with_normal_at_start(was_never_heard));
     problems
@@ -246,14 +264,14 @@ fn hold_problem(hold: &HoldView) -> Problem {
 }
 
 /// The problem of one subject's health or repair, as far as the view shows it.
-pub fn subject_problem(view: &QuorumView, subject: &SubjectView, site: &LocalSetup) -> Option<Problem> {
-    let prospect = &RepairProspect::from_view(view, subject, site);
+pub fn subject_problem(view: &QuorumView, subject: &SubjectView, setup: &LocalSetup) -> Option<Problem> {
+    let prospect = &RepairProspect::from_view(view, subject, setup);
     situation_problem(SubjectSituation {
         view,
         subject,
         prospect,
         problems: &[],
-        site,
+        setup,
         span: None,
         page: None,
         now_ms: 0,
@@ -263,14 +281,14 @@ pub fn subject_problem(view: &QuorumView, subject: &SubjectView, site: &LocalSet
 /// Decides the response to a subject's situation, and returns it as a problem. `None` if there is nothing to list.
 fn situation_problem(situation: SubjectSituation<'_>) -> Option<Problem> {
     let SubjectSituation { subject, prospect, .. } = situation;
-    let response = respond(situation, None);
+    let response = decide_response(situation, None);
     let (kind, severity) = response.listing?;
 
     Some(Problem {
         repair: response.repair,
         attention: response.attention,
         next_step: response.next_step.text(),
-        is_explained: prospect.explanation.is_some() && kind.is_health() && kind != ProblemKind::NoGoodTick,
+        is_explained_by_warden: prospect.explanation.is_some() && kind.is_health() && kind != ProblemKind::NoGoodTick,
         is_normal_at_start: kind == ProblemKind::Unknown && wording::is_repair_idle(subject),
         prospect: Some(prospect.clone()),
         ..Problem::new(kind, severity, response.summary, "").with_subject(&subject.name)

@@ -54,7 +54,8 @@ pub enum FirstTick {
     Failed,
 }
 
-/// The health of one subject of `view`.
+/// The health of one subject of `view`: what a quorum of the agents that can vote reports, corrected by what the warden
+/// knows about how its unit was stopped or frozen.
 pub fn assess(view: &QuorumView, subject: &SubjectView) -> HealthAssessment {
     let voters = view.personas.iter().filter(|agent| can_vote(agent));
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
@@ -138,7 +139,8 @@ pub fn can_vote(agent: &PersonaView) -> bool {
     agent.live && !agent.quarantined && agent.policy_matches != Some(false)
 }
 
-/// The health that at least `threshold` vendors agree on. Verdicts for which `counts` returns false are ignored.
+/// The health that at least `threshold` vendors agree on, and its reason if as many agree on that too. Verdicts for
+/// which `counts` returns false are ignored.
 pub fn tally_verdicts(
     subject: &SubjectView,
     threshold: usize,
@@ -155,10 +157,10 @@ pub fn tally_verdicts(
 
     let agreed = ReportedHealth::agreed_by_quorum(|test| quorum_finds(&|report, _| test(report)));
     let health = Health::from_reported(agreed);
-    let quorum_names = |reason: &Reason| {
+    let is_named_by_quorum = |reason: &Reason| {
         quorum_finds(&|report, verdict| Health::from_reported(report) == health && verdict.reason == *reason)
     };
-    let reason = Reason::ALL.iter().copied().find(quorum_names);
+    let reason = Reason::ALL.iter().copied().find(is_named_by_quorum);
     let vendors = agreement::count_vendors(vendors_where(&|report, _| Health::from_reported(report) == health));
 
     let first_tick = match agreed {

@@ -9,7 +9,7 @@ pub(crate) fn decode_base64_envelope(text: &str) -> Option<Envelope> {
     decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok()
 }
 
-/// Like [`decode_base64_envelope`], and parses the receipt.
+/// Parses the receipt in the base64 `receipt` or `intent` field of a history entry. The signature is not checked.
 pub fn decode_receipt(text: &str) -> Option<Receipt> {
     Proto.decode(&decode_base64_envelope(text)?.payload).ok()
 }

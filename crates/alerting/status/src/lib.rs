@@ -56,9 +56,9 @@ pub struct ViewContext<'a> {
     /// The subjects and their repair rules.
     pub policy: &'a Policy,
     /// Whether personas run as separate users.
-    pub isolation: bool,
+    pub is_isolated: bool,
     /// Whether the journal is unusable because of a disk problem. This does not imply that its records are damaged.
-    pub disk_trouble: bool,
+    pub has_disk_trouble: bool,
     /// The time at which the state was read.
     pub now: Timestamp,
 }
@@ -78,19 +78,19 @@ impl ViewContext<'_> {
 /// `last_action` returns a subject's last finished repair step.
 pub fn quorum_view(
     view: &WardenView,
-    background: ViewContext<'_>,
+    context: ViewContext<'_>,
     subject: Option<&SubjectName>,
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
-    let shown = view_without_status(view, background, last_action);
-    let known = WardenKnowledge {
+    let shown = view_without_status(view, context, last_action);
+    let knowledge = WardenKnowledge {
         facts: &WardenFacts::default(),
-        site: &site::LocalSetup::default(),
-        others: &[],
-        span_of: &|_| None,
+        setup: &site::LocalSetup::default(),
+        outside_problems: &[],
+        outage_span: &|_| None,
         now_ms: 0,
     };
-    let problems = committee::problems(&shown, view, background, known);
+    let problems = committee::problems(&shown, view, context, knowledge);
     let mut shown = NodeOverview::new(shown, problems, results::RepairResults::default()).view;
     keep_only_subject(&mut shown, subject);
     shown
@@ -105,12 +105,12 @@ pub fn keep_only_subject(view: &mut v1::QuorumView, subject: Option<&SubjectName
 /// [`NodeOverview::new`] to set.
 pub fn view_without_status(
     view: &WardenView,
-    background: ViewContext<'_>,
+    context: ViewContext<'_>,
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
-    let ViewContext { roster, policy, isolation, .. } = background;
+    let ViewContext { roster, policy, is_isolated: isolation, .. } = context;
     let subjects: Vec<_> =
-        view.subjects.iter().map(|status| subject_view(status, background, last_action(&status.subject))).collect();
+        view.subjects.iter().map(|status| subject_view(status, context, last_action(&status.subject))).collect();
     let mut shown = v1::QuorumView {
         node: roster.node().to_string(),
         roster_epoch: roster.epoch(),
@@ -126,7 +126,7 @@ pub fn view_without_status(
         isolation,
         verified: true,
         warden_instance: view.instance.0.to_string(),
-        personas: view.personas.iter().map(|persona| persona_view(persona, background)).collect(),
+        personas: view.personas.iter().map(|persona| persona_view(persona, context)).collect(),
         notes: Vec::new(),
         problem_list: None,
     };
@@ -154,16 +154,17 @@ fn quota_reset_time(status: &SubjectStatus) -> Option<u64> {
     let blocked =
         current_verdicts(status).filter(|(_, attestation)| attestation.class == Some(FaultClass::Environment));
     let times: Vec<_> = blocked.map(|(_, attestation)| markers::resume_time(attestation)).collect();
-    *times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?
+    let most_common = times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?;
+    *most_common
 }
 
 /// The view of one subject, without its health, which depends on the agents that can vote.
 pub fn subject_view(
     status: &SubjectStatus,
-    background: ViewContext<'_>,
+    context: ViewContext<'_>,
     last_action: Option<v1::ActionView>,
 ) -> v1::SubjectView {
-    let policy = background.policy.subject(&status.subject);
+    let policy = context.policy.subject(&status.subject);
     v1::SubjectView {
         name: status.subject.to_string(),
         kind: Known(policy.map_or(KindName::Unit, |policy| KindName::from_kind(&policy.kind))),
@@ -174,11 +175,9 @@ pub fn subject_view(
         rung: status.rung.0,
         fault_class: status.class.map(Known),
         verdicts: current_verdicts(status)
-            .map(|(persona, attestation)| {
-                verdict_view(persona, &background.vendor_of(persona), attestation, background.now)
-            })
+            .map(|(persona, attestation)| verdict_view(persona, &context.vendor_of(persona), attestation, context.now))
             .collect(),
-        votes: status.votes.iter().map(|vote| vote_view(vote, background)).collect(),
+        votes: status.votes.iter().map(|vote| vote_view(vote, context)).collect(),
         last_action,
         episode: status.episode.to_string(),
         round: status.round.0,
@@ -187,7 +186,7 @@ pub fn subject_view(
         reason: Some(status.reason.to_owned()).filter(|reason| !reason.is_empty()),
         margin: status.margin,
         resume_at: quota_reset_time(status).map(rfc3339_s),
-        deadline_ms: status.deadline.map(|at| saturating_millis(at.saturating_since(background.now))),
+        deadline_ms: status.deadline.map(|at| saturating_millis(at.saturating_since(context.now))),
         health: None,
         health_reason: None,
     }
@@ -206,25 +205,25 @@ pub fn verdict_view(persona: &PersonaId, vendor: &str, attestation: &Attestation
     }
 }
 
-fn vote_view(vote: &Vote, background: ViewContext<'_>) -> v1::VoteView {
+fn vote_view(vote: &Vote, context: ViewContext<'_>) -> v1::VoteView {
     let persona = &vote.header.persona;
     v1::VoteView {
         persona: persona.to_string(),
-        vendor: background.vendor_of(persona),
+        vendor: context.vendor_of(persona),
         fault_class: Known(vote.class),
-        age_ms: background.age_ms(vote.header.observed_at),
+        age_ms: context.age_ms(vote.header.observed_at),
         challenged: vote.challenge.is_some(),
     }
 }
 
-fn persona_view(status: &PersonaStatus, background: ViewContext<'_>) -> v1::PersonaView {
+fn persona_view(status: &PersonaStatus, context: ViewContext<'_>) -> v1::PersonaView {
     v1::PersonaView {
         persona: status.persona.to_string(),
         vendor: status.vendor.to_string(),
         live: status.live,
         quarantined: status.quarantined,
         session: status.session.map(|session| session.to_string()),
-        heartbeat_age_ms: status.heartbeat_at.map(|at| background.age_ms(at)),
+        heartbeat_age_ms: status.heartbeat_at.map(|at| context.age_ms(at)),
         health: status.health,
         policy_matches: status.policy_matches,
     }
@@ -241,16 +240,17 @@ fn hold_view(hold: &HoldStatus, policy: &Policy) -> v1::HoldView {
 }
 
 /// One line with a subject's health and repair state.
-pub fn subject_summary(status: &SubjectStatus, background: ViewContext<'_>) -> String {
-    let ViewContext { roster, policy, .. } = background;
-    let subject = subject_view(status, background, None);
+pub fn subject_summary(status: &SubjectStatus, context: ViewContext<'_>) -> String {
+    let ViewContext { roster, policy, .. } = context;
+    let subject = subject_view(status, context, None);
     // This function does not know which agents are still live. To keep a dead agent's last UP verdict from counting,
     // ignore UP verdicts that are older than a vote's lifetime.
     let ttl = if subject.is_probed() { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
     let assessment = health::tally_verdicts(&subject, roster.q(), |verdict| {
         verdict.verdict != Verdict::Up || verdict.age_ms <= saturating_millis(ttl)
     });
-    let step = policy.subject(&status.subject).and_then(|own| own.ladder.get(status.rung.0 as usize));
+    let step =
+        policy.subject(&status.subject).and_then(|subject_policy| subject_policy.ladder.get(status.rung.0 as usize));
     let action = step.map(|step| &step.action);
     let repair = wording::repair_text(&subject, roster.q(), policy.mode == Mode::Observe, action);
     wording::summary_line(&wording::health_headline(&subject, assessment), repair)

@@ -33,6 +33,7 @@ fn eligible_voters<'a>(view: &'a QuorumView, subject: &'a SubjectView) -> impl I
         .filter(|agent| subject.kind != KindName::Agent || subject.vendor.as_ref() != Some(&agent.vendor))
 }
 
+/// Says why `agent` cannot vote, in words that follow "otto's agent".
 fn absence_reason(view: &QuorumView, agent: &PersonaView) -> &'static str {
     let name = format!("{}/agent", agent.persona);
     let unit = view.subjects.iter().find(|subject| subject.name == name);

@@ -13,6 +13,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_untrusted as untrusted;
 
+/// The parts of the first line of a page about a subject: what is down, since when, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OutageHeadline {
@@ -48,20 +49,21 @@ impl OutageHeadline {
 
         let shown = Self::for_subject(view, subject, assessment, cause);
         let explanation = match &problem.prospect {
-            Some(prospect) if problem.is_explained => prospect.explanation.as_ref(),
+            Some(prospect) if problem.is_explained_by_warden => prospect.explanation.as_ref(),
             _ => None,
         };
         let only_needs_attention = works && cause == PageCause::WantsHuman;
         Some(Self {
             why: explanation.map(|explanation| explanation.text.clone()).or(shown.why.clone()),
-            spells: problem.earlier,
+            spells: problem.earlier_spells,
             since_ms: if only_needs_attention { None } else { problem.since_ms },
             needs_person: problem.attention() == Attention::Needed,
             ..shown
         })
     }
 
-    /// Describes a subject's present state, for a page with this cause.
+    /// Describes a subject's present state for a page with this cause, and names the agents whose votes its repair
+    /// lacks. It sets no start time.
     pub(crate) fn for_subject(
         view: &QuorumView,
         subject: &SubjectView,
@@ -82,19 +84,20 @@ impl OutageHeadline {
     }
 
     pub fn span(&self) -> Option<OutageSpan> {
-        Some(OutageSpan { since_ms: self.since_ms?, earlier: self.spells })
+        Some(OutageSpan { since_ms: self.since_ms?, earlier_spells: self.spells })
     }
 
-    /// Formats the headline, such as `dep is down for 3 min: the process exited`. `length` is from
+    /// Formats the headline, such as `dep is down for 3 min: the process exited`. `length_suffix` is from
     /// [`OutageSpan::headline_suffix`], or empty for a headline that must stay true as time passes.
-    pub(crate) fn headline(&self, length: &str, why: Option<&str>) -> String {
-        let mut headline = format!("{}{length}", self.what);
+    pub(crate) fn headline(&self, length_suffix: &str, why: Option<&str>) -> String {
+        let mut headline = format!("{}{length_suffix}", self.what);
         headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
         headline.extend(why.map(|why| format!(": {why}")));
         untrusted::escape_field_separator(&headline)
     }
 }
 
+/// The words that follow the subject's name in the headline of a page with this `cause`, such as `keeps crashing`.
 fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: PageCause) -> &'static str {
     match (assessment.health, assessment.reason) {
         (Health::Ok | Health::Unknown, _) if cause == PageCause::CrashLoop => "keeps crashing",
@@ -102,7 +105,7 @@ fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: Page
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
-        _ if assessment.awaits_cli() => "waits for its CLI",
+        (Health::Blocked, _) if assessment.awaits_cli() => "waits for its CLI",
         (Health::Failing, _) if assessment.is_from_probe(subject) => "is failing",
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
             "is down"
@@ -110,9 +113,15 @@ fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: Page
         (Health::Blocked, _) if subject.kind == KindName::Persona => "is blocked",
         (Health::Failing | Health::Blocked, _) if subject.kind == KindName::K3s => "is not ready",
         (Health::Failing | Health::Blocked, _) => "is failing",
-        _ if assessment.first_tick == Some(FirstTick::Failed) => "is failing",
-        _ if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) => "is reported down",
-        _ => "is not shown to work",
+        (Health::Ok | Health::Unknown, _) => {
+            if assessment.first_tick == Some(FirstTick::Failed) {
+                "is failing"
+            } else if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) {
+                "is reported down"
+            } else {
+                "is not shown to work"
+            }
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
 use zeta_bft_net::grpc::older_peers;
 
+/// A node's status as the warden shows it: the view of the committee, the problem list, the headline and the counts.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOverview {
     /// The view without its `problem_list`, which the other fields hold.
@@ -26,10 +27,12 @@ impl NodeOverview {
     /// Sets the status and the notes of `view` from `problems`. Nothing else decides a node's status.
     pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: RepairResults) -> Self {
         problems::sort_by_importance(&mut problems);
-        let status = match problems.first() {
-            _ if view.vendors_live < view.threshold => OverallStatus::Lost,
-            Some(worst) if worst.severity > Severity::Notice => OverallStatus::Degraded,
-            _ => OverallStatus::Healthy,
+        let status = if view.vendors_live < view.threshold {
+            OverallStatus::Lost
+        } else if problems.first().is_some_and(|worst| worst.severity > Severity::Notice) {
+            OverallStatus::Degraded
+        } else {
+            OverallStatus::Healthy
         };
         view.status = Known(status);
         view.notes = problems.iter().flat_map(problem_notes).chain(settings_notes(&view).map(str::to_owned)).collect();
@@ -57,10 +60,10 @@ impl NodeOverview {
 
     /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state
     /// does.
-    pub fn status_line(&self, journal_trouble: bool) -> String {
+    pub fn status_line(&self, is_journal_unwritable: bool) -> String {
         let view = &self.view;
         let mut parts = vec![format!("{}: {}", self.status_text(), self.totals_text())];
-        if journal_trouble {
+        if is_journal_unwritable {
             parts.push("repairs paused: the journal cannot be written".to_owned());
         }
         if view.mode == Mode::Observe {
@@ -82,7 +85,7 @@ impl NodeOverview {
     }
 
     /// The problem that lists a subject's health or repair, with the response to it.
-    pub fn state_problem(&self, name: &str) -> Option<&Problem> {
+    pub fn health_or_repair_problem(&self, name: &str) -> Option<&Problem> {
         self.problems
             .iter()
             .find(|problem| problem.kind.is_health_or_repair() && problem.subject.as_deref() == Some(name))
@@ -121,6 +124,7 @@ impl NodeOverview {
         older_peers::request_with_headers(QuorumRequest { with_problems: true, ..request })
     }
 
+    /// Packs the overview into one gRPC message: the view, with everything else in its `problem_list`.
     pub fn encode(self) -> QuorumView {
         let list = ProblemList {
             problems: self.problems.into_iter().map(Into::into).collect(),
@@ -152,6 +156,8 @@ impl NodeOverview {
     }
 }
 
+/// Turns the plain-text notes of a view without a problem list into warnings. A healthy node has none, and the notes on
+/// settings are left out.
 fn problems_from_notes(view: &QuorumView) -> Vec<Problem> {
     let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
     let notes = view.notes.iter().filter(|note| view.status != OverallStatus::Healthy && !is_setting(note));
@@ -193,5 +199,6 @@ pub fn off_personas_line(problems: &[Problem]) -> Option<String> {
         .filter(|problem| problem.is_persona_off())
         .filter_map(|problem| problem.subject.as_deref())
         .collect();
-    Some(format!("{}: stopped by the configuration; see `zeta-bft explain {}`", names.join(", "), names.first()?))
+    let first = names.first()?;
+    Some(format!("{}: stopped by the configuration; see `zeta-bft explain {}`", names.join(", "), first))
 }

@@ -49,6 +49,7 @@ impl PageField {
     }
 }
 
+/// The text of a page: one headline, followed by labelled fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageText {
     /// What is wrong. Releases up to 0.3.0 stored the whole line here.

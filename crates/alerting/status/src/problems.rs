@@ -199,6 +199,7 @@ impl ProblemKind {
     }
 }
 
+/// One entry of the node's problem list: what is wrong, how serious that is, and what to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problem {
     pub kind: ProblemKind,
@@ -213,7 +214,7 @@ pub struct Problem {
     /// Whether it seems to be over, and stays listed only until that is confirmed. Set only in the warden.
     pub is_ending: bool,
     /// The subject's bad spells before `since_ms`, if it comes and goes.
-    pub earlier: Option<BadSpells>,
+    pub earlier_spells: Option<BadSpells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
     /// Whether `error` is only the last line of the subject's run.
@@ -233,7 +234,7 @@ pub struct Problem {
     pub next_step: Option<String>,
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
     /// elsewhere.
-    pub is_explained: bool,
+    pub is_explained_by_warden: bool,
     /// The facts from which the response to a subject's state was decided, so that a reader with details can decide
     /// again.
     pub prospect: Option<RepairProspect>,
@@ -245,9 +246,9 @@ pub struct Problem {
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
-    /// What the problem is about now, such as files or units. An additional part is news for an open page. Set only in
+    /// What the problem is about now, such as files or units. An additional item is news for an open page. Set only in
     /// the warden.
-    pub parts: Vec<String>,
+    pub affected_items: Vec<String>,
     /// Whether the workload that `key` names is in a crash loop.
     pub is_crash_loop: bool,
 }
@@ -277,7 +278,7 @@ impl Problem {
     }
 
     pub fn span(&self) -> Option<OutageSpan> {
-        Some(OutageSpan { since_ms: self.since_ms?, earlier: self.earlier })
+        Some(OutageSpan { since_ms: self.since_ms?, earlier_spells: self.earlier_spells })
     }
 
     /// Whether it only says that a persona is off on purpose.
@@ -286,7 +287,7 @@ impl Problem {
     }
 
     /// Whether a subject's details can add to it. If the subject works, only the agents know why it needs attention.
-    pub fn takes_details(&self) -> bool {
+    pub fn can_use_subject_details(&self) -> bool {
         self.kind.is_health() || (self.kind == ProblemKind::Repair && self.attention() == Attention::Needed)
     }
 
@@ -295,14 +296,15 @@ impl Problem {
     }
 
     /// Whether it says that a subject does not work while the operator holds it.
-    pub fn is_held_down(&self) -> bool {
+    pub fn is_down_under_hold(&self) -> bool {
         matches!(self.kind, ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked)
             && self.attention() == Attention::IfUnintended
     }
 
-    /// The severity that `status`, `doctor` and the status page show to a person. Programs get `severity` unchanged.
+    /// The severity that `status`, `doctor` and the status page show to a person: a subject that is down under a hold
+    /// is only a warning, and a block that needs a person is an error. Programs get `severity` unchanged.
     pub fn shown_severity(&self) -> Severity {
-        if self.is_held_down() {
+        if self.is_down_under_hold() {
             Severity::Warning
         } else if self.kind == ProblemKind::Blocked && self.attention() == Attention::Needed {
             Severity::Error
@@ -337,15 +339,15 @@ pub fn sort_by_importance(problems: &mut [Problem]) {
 }
 
 /// Collects problems with slow agents, the fleet, disks, rollbacks, page delivery, the rollout and the wrappers.
-/// `found` are those of the other sources. Reads files, so it may block.
-pub fn survey(node: &SurveyedNode, found: &[Problem]) -> Vec<Problem> {
+/// `other_problems` come from the other sources. Reads files, so it may block.
+pub fn survey(node: &SurveyedNode, other_problems: &[Problem]) -> Vec<Problem> {
     let slowness = slowness::too_slow_problem(&node.paths, &node.policy);
     slowness
         .into_iter()
         .chain(fleet::member_down_problem(node))
         .chain(disk::problems(node))
         .chain(overrides::problems(node))
-        .chain(pages::problems(node, found))
+        .chain(pages::problems(node, other_problems))
         .chain(rollout::failed_rollout_problem(node))
         .chain(wrappers::problems(node))
         .collect()

@@ -1,7 +1,8 @@
 //! Puts the protocol core's facts about one subject into words: what zeta-bft does next, and what would change that.
 //!
 //! Only the warden has these facts, so it lists the result with the subject's problem. It is one input of
-//! [`respond`](crate::response::respond). The repair and the instruction come from the same case, so they agree.
+//! [`decide_response`](crate::response::decide_response). The repair and the instruction come from the same case, so
+//! they agree.
 
 mod ladder;
 mod obstacles;
@@ -64,7 +65,7 @@ pub(crate) struct SubjectContext<'a> {
     pub(crate) view: &'a QuorumView,
     pub(crate) subject: &'a SubjectView,
     pub(crate) assessment: HealthAssessment,
-    pub(crate) site: &'a LocalSetup,
+    pub(crate) setup: &'a LocalSetup,
     pub(crate) span: Option<OutageSpan>,
     pub(crate) now: Timestamp,
     pub(crate) now_ms: u64,
@@ -76,16 +77,17 @@ impl SubjectContext<'_> {
         self.assessment.health == Health::Failing && self.view.mode == Mode::Act
     }
 
-    /// Whether a repair within this span has not helped. A first step that is still being judged does not count.
+    /// Whether a repair has run during this outage without ending it. An aborted step does not count, and neither does
+    /// a first step whose result is still awaited.
     fn has_failed_repair(self) -> bool {
         let Some(last) = &self.subject.last_action else { return false };
         let Some(span) = self.span else { return false };
 
         let is_in_span = zeta_bft_host::dates::parse_unix_ms(&last.at).is_some_and(|at| at >= span.start_ms());
-        let is_judged = matches!(self.subject.state, Known(StateName::Settling | StateName::Unconfirmed));
-        let is_first = self.subject.rung == 0 && span.earlier.is_none();
+        let is_result_awaited = matches!(self.subject.state, Known(StateName::Settling | StateName::Unconfirmed));
+        let is_first_step = self.subject.rung == 0 && span.earlier_spells.is_none();
 
-        is_in_span && last.outcome != ActionOutcome::Aborted && !(is_judged && is_first)
+        is_in_span && last.outcome != ActionOutcome::Aborted && !(is_result_awaited && is_first_step)
     }
 
     fn is_repair_overdue(self) -> bool {
@@ -94,24 +96,26 @@ impl SubjectContext<'_> {
 }
 
 impl RepairProspect {
-    pub(crate) fn from_facts(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Self {
-        let Self { explanation, repair, instruction, .. } = match &facts.plan {
-            Some(plan)
-                if !matches!(facts.next, NextAction::Step | NextAction::Slot { .. } | NextAction::Votes { .. }) =>
-            {
-                plan::plan_prospect(scene, facts, plan)
-            }
-            _ => unit_note::explain_restarting_agent(scene, facts)
-                .or_else(|| unit_note::explain_slow_stop(scene, facts))
-                .or_else(|| unit_note::explain_pending_job(scene, facts))
-                .unwrap_or_else(|| next_action_prospect(scene, facts)),
+    /// Describes the subject's repair from the protocol core's facts: what happens next, the setbacks so far, whether a
+    /// person must act, and what to do.
+    pub(crate) fn from_facts(context: SubjectContext<'_>, facts: &SubjectFacts) -> Self {
+        let is_step_under_way =
+            matches!(facts.next_action, NextAction::Step | NextAction::Slot { .. } | NextAction::Votes { .. });
+        let Self { explanation, repair, instruction, .. } = match &facts.planned_repair {
+            Some(plan) if !is_step_under_way => plan::plan_prospect(context, facts, plan),
+            // What systemd shows of the unit says more than the core's next action.
+            _ => unit_note::explain_restarting_agent(context, facts)
+                .or_else(|| unit_note::explain_slow_stop(context, facts))
+                .or_else(|| unit_note::explain_pending_job(context, facts))
+                .unwrap_or_else(|| next_action_prospect(context, facts)),
         };
 
-        let is_copied = facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::Copied { .. }));
-        let mut instruction = if is_copied && !facts.health.is_up() {
+        let was_datastore_copied =
+            facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::Copied { .. }));
+        let mut instruction = if was_datastore_copied && !facts.health.is_up() {
             Some(Instruction::Only(RECOVER_DATASTORE.to_owned()))
         } else {
-            prioritized_instruction(scene, instruction)
+            prioritized_instruction(context, instruction)
         };
         for remark in closing_remarks(facts) {
             instruction = Some(match instruction {
@@ -120,17 +124,17 @@ impl RepairProspect {
             });
         }
 
-        let events = facts.setbacks.iter().rev().filter_map(|setback| setback_text(facts, &setback.kind));
-        let repair = events.chain(repair).reduce(|all, next| format!("{all}; {next}"));
-        Self { explanation, repair, attention: Some(needed_attention(scene, facts)), instruction }
+        let setbacks = facts.setbacks.iter().rev().filter_map(|setback| setback_text(facts, &setback.kind));
+        let repair = setbacks.chain(repair).reduce(|all, next| format!("{all}; {next}"));
+        Self { explanation, repair, attention: Some(needed_attention(context, facts)), instruction }
     }
 
     /// What the view alone shows, for a subject that the warden has not listed with its prospect.
-    pub fn from_view(view: &QuorumView, subject: &SubjectView, site: &LocalSetup) -> Self {
+    pub fn from_view(view: &QuorumView, subject: &SubjectView, setup: &LocalSetup) -> Self {
         let assessment = crate::health::assess(view, subject);
-        let scene = SubjectContext { view, subject, assessment, site, span: None, now: Timestamp::ZERO, now_ms: 0 };
-        let prospect = ladder::prospect_from_view(scene);
-        Self { instruction: prioritized_instruction(scene, prospect.instruction), ..prospect }
+        let context = SubjectContext { view, subject, assessment, setup, span: None, now: Timestamp::ZERO, now_ms: 0 };
+        let prospect = ladder::prospect_from_view(context);
+        Self { instruction: prioritized_instruction(context, prospect.instruction), ..prospect }
     }
 
     fn from_repair_text(repair: impl Into<String>) -> Self {
@@ -149,55 +153,61 @@ impl RepairProspect {
 }
 
 /// Describes what the protocol core will do next for the subject.
-fn next_action_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
+fn next_action_prospect(context: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
     let name = &facts.name;
-    match &facts.next {
-        NextAction::Nothing => no_repair_prospect(scene, facts),
-        NextAction::Step => ladder::step_prospect(scene, facts.cool_down_left),
-        NextAction::Approval(_) => ladder::approval_prospect(scene),
-        NextAction::Paused { by, outlook } => ladder::pause_prospect(scene, facts, *by, *outlook),
-        NextAction::Votes { lacks_voters: true, .. } => ladder::state_prospect(scene),
-        NextAction::Votes { .. } => ladder::state_prospect(scene).with_sole_step(format!(
+    match &facts.next_action {
+        NextAction::Nothing => no_repair_prospect(context, facts),
+        NextAction::Step => ladder::step_prospect(context, facts.cool_down_left),
+        NextAction::Approval(_) => ladder::approval_prospect(context),
+        NextAction::Paused { by, outlook } => ladder::pause_prospect(context, facts, *by, *outlook),
+        NextAction::Votes { lacks_voters: true, .. } => ladder::state_prospect(context),
+        NextAction::Votes { .. } => ladder::state_prospect(context).with_sole_step(format!(
             "If this lasts, repair it yourself. Compare the agents' reports in `zeta-bft explain {name}`."
         )),
-        NextAction::Unconfirmed => ladder::state_prospect(scene)
+        NextAction::Unconfirmed => ladder::state_prospect(context)
             .with_sole_step(format!("See the agents' reports in `zeta-bft explain {name}`.")),
         NextAction::Slot { blocker } => {
-            let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
-            let what = if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
+            let is_certificate_renewal = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
+            let what = if is_certificate_renewal {
+                "a certificate expires soon, and the restart that renews it"
+            } else {
+                "its repair"
+            };
             let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
             RepairProspect::from_repair_text(format!("{what} is waiting for a fleet slot: {why}")).with_sole_step(
                 "See `zeta-bft fleet`. To restart without a slot, run `zeta-bft fleet override --reason TEXT`.",
             )
         }
-        NextAction::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => {
-            ladder::state_prospect(scene)
+        NextAction::Runbook if facts.health.is_up() || progress::is_runbook_under_way(context.subject) => {
+            ladder::state_prospect(context)
         }
         NextAction::Runbook => {
-            let coming = progress::activity_text(&scene.site.runbooks, scene.subject);
+            let coming = progress::activity_text(&context.setup.runbooks, context.subject);
             RepairProspect::from_repair_text(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
                 .with_sole_step(progress::history_hint(name.as_str()))
         }
-        NextAction::RunbookApproval { names, because } => runbook_offer_prospect(scene, names, because.as_deref()),
-        NextAction::NoRepair(obstacle) => obstacles::obstacle_prospect(scene, obstacle),
+        NextAction::RunbookApproval { names, because } => runbook_offer_prospect(context, names, because.as_deref()),
+        NextAction::NoRepair(obstacle) => obstacles::obstacle_prospect(context, obstacle),
     }
 }
 
-fn no_repair_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
+/// Describes a subject for which zeta-bft plans nothing: systemd's own restarts in a crash loop, or else its repair
+/// state. A subject that was stopped without a hold gets advice on keeping it down.
+fn no_repair_prospect(context: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
     if let Some(restarts) = facts.restarts.filter(|restarts| restarts.is_crash_loop) {
         return RepairProspect::from_repair_text(format!("systemd has restarted it {} times", restarts.count));
     }
 
     let is_own_stop = facts.health == (facts::SubjectHealth::Stopped { is_own_stop: true }) && !facts.is_held;
     let keep_down = is_own_stop.then(|| "If it should stay down for over an hour, hold it or disable its unit.".into());
-    ladder::state_prospect(scene).with_step_after_cause(keep_down)
+    ladder::state_prospect(context).with_step_after_cause(keep_down)
 }
 
 /// Describes the runbooks that apply but need the operator's approval.
-fn runbook_offer_prospect(scene: SubjectContext<'_>, names: &[String], because: Option<&str>) -> RepairProspect {
+fn runbook_offer_prospect(context: SubjectContext<'_>, names: &[String], because: Option<&str>) -> RepairProspect {
     let runbooks = names.join(" or ");
     let because = because.map(|because| format!(". {because}")).unwrap_or_default();
-    if scene.view.mode == Mode::Observe {
+    if context.view.mode == Mode::Observe {
         return RepairProspect::from_repair_text(format!(
             "runbook {runbooks} applies, but this node is in observe mode{because}"
         ));
@@ -210,20 +220,20 @@ fn runbook_offer_prospect(scene: SubjectContext<'_>, names: &[String], because: 
 
 /// Returns `proposed`, unless a runbook, a hold or the journal needs attention first. An instruction about the ladder
 /// would then have no effect. A sole step is always kept.
-fn prioritized_instruction(scene: SubjectContext<'_>, proposed: Option<Instruction>) -> Option<Instruction> {
-    let SubjectContext { view, subject, site, .. } = scene;
+fn prioritized_instruction(context: SubjectContext<'_>, proposed: Option<Instruction>) -> Option<Instruction> {
+    let SubjectContext { view, subject, setup, .. } = context;
     if let Some(Instruction::Only(_)) = proposed {
         return proposed;
     }
-    if let Some(step) = progress::next_step(&site.runbooks, view, subject) {
+    if let Some(step) = progress::next_step(&setup.runbooks, view, subject) {
         return Some(Instruction::Only(step));
     }
 
     match subject.held_by {
-        Some(Known(HeldBy::Journal)) if scene.needs_repair() => {
+        Some(Known(HeldBy::Journal)) if context.needs_repair() => {
             Some(Instruction::Only("Run `zeta-bft status` for the journal's recovery steps.".to_owned()))
         }
-        Some(Known(HeldBy::Operator)) if scene.needs_repair() => {
+        Some(Known(HeldBy::Operator)) if context.needs_repair() => {
             let holds = view.holds.iter().filter(|hold| hold.subject.as_ref().is_none_or(|held| *held == subject.name));
             let commands = Vec::from_iter(holds.map(advice::release_command)).join(" and ");
             Some(Instruction::AfterCause(format!("A hold prevents its repair. When the work is done, run {commands}.")))
@@ -272,15 +282,21 @@ fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
     })
 }
 
-fn needed_attention(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Attention {
-    match (&facts.next, facts.health) {
-        _ if facts.needs_person() => Attention::Needed,
-        _ if facts.plan.as_ref().is_some_and(PlannedRepair::is_known_fix) => Attention::NotYet,
+/// Decides whether a person must act on the subject, from its health and what the protocol core does next.
+fn needed_attention(context: SubjectContext<'_>, facts: &SubjectFacts) -> Attention {
+    if facts.needs_person() {
+        return Attention::Needed;
+    }
+    if facts.planned_repair.as_ref().is_some_and(PlannedRepair::is_known_fix) {
+        return Attention::NotYet;
+    }
+
+    match (&facts.next_action, facts.health) {
         (NextAction::Runbook, _) => Attention::NotYet,
         (NextAction::Nothing | NextAction::Step | NextAction::Paused { .. }, health) if health.is_up() => {
             Attention::NotNeeded
         }
-        (NextAction::Step, _) if !scene.is_repair_overdue() => Attention::NotYet,
+        (NextAction::Step, _) if !context.is_repair_overdue() => Attention::NotYet,
         (_, facts::SubjectHealth::Stopped { .. }) => Attention::IfUnintended,
         _ => Attention::IfItLasts,
     }

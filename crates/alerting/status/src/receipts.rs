@@ -20,10 +20,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 8;
 /// A bounded set of the newest receipts, by journal sequence number.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    held: BTreeMap<u64, StoredReceipt>,
-    /// Caches [`RunbookRecord::repair_and_outcome`] for each runbook receipt in `held`, so that building a view need
-    /// not parse the receipts again.
-    runbooks: BTreeMap<u64, Option<(String, &'static str)>>,
+    by_seq: BTreeMap<u64, StoredReceipt>,
+    /// Caches [`RunbookRecord::repair_and_outcome`] for each runbook receipt in `by_seq`, so that building a view
+    /// need not parse the receipts again.
+    runbook_repairs: BTreeMap<u64, Option<(String, &'static str)>>,
 }
 
 /// A receipt, with the fields by which it is looked up. Its decoded form would more than double its size.
@@ -50,33 +50,38 @@ impl Receipts {
     pub fn insert(&mut self, envelope: Envelope) {
         let Ok(receipt) = <Proto as Codec<Receipt>>::decode(&Proto, &envelope.payload) else { return };
         if let Some(record) = RunbookRecord::new(&envelope, None) {
-            self.runbooks.insert(receipt.seq, record.repair_and_outcome());
+            self.runbook_repairs.insert(receipt.seq, record.repair_and_outcome());
         }
 
         let Receipt { seq, kind, subject, episode, .. } = receipt;
-        self.held.insert(seq, StoredReceipt { kind, subject, episode, sealed: envelope });
-        while self.held.len() > Self::CAPACITY
-            && let Some((seq, _)) = self.held.pop_first()
+        self.by_seq.insert(seq, StoredReceipt { kind, subject, episode, sealed: envelope });
+        while self.by_seq.len() > Self::CAPACITY
+            && let Some((seq, _)) = self.by_seq.pop_first()
         {
-            self.runbooks.remove(&seq);
+            self.runbook_repairs.remove(&seq);
         }
     }
 
     /// The subject of a repair episode, if one of the episode's receipts is still stored.
     pub fn subject_of(&self, episode: EpisodeId) -> Option<&SubjectName> {
-        self.held.values().find(|held| held.episode == episode).map(|held| &held.subject)
+        self.by_seq.values().find(|stored| stored.episode == episode).map(|stored| &stored.subject)
     }
 
-    /// The receipts that record the end of an action (all kinds but INTENT), with sequence numbers above `after` and up
-    /// to `durable`. Numbers start at 1, so `after = 0` starts at the beginning.
-    fn end_receipts(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&u64, &StoredReceipt)> {
-        self.held
-            .range((Bound::Excluded(after), Bound::Included(durable.max(after))))
-            .filter(|(_, held)| held.kind != ReceiptKind::Intent)
+    /// The receipts that record the end of an action (all kinds but INTENT), with sequence numbers above `after_seq`
+    /// and up to `durable_seq`. Numbers start at 1, so an `after_seq` of 0 starts at the beginning.
+    fn end_receipts(
+        &self,
+        after_seq: u64,
+        durable_seq: u64,
+    ) -> impl DoubleEndedIterator<Item = (&u64, &StoredReceipt)> {
+        self.by_seq
+            .range((Bound::Excluded(after_seq), Bound::Included(durable_seq.max(after_seq))))
+            .filter(|(_, stored)| stored.kind != ReceiptKind::Intent)
     }
 
+    /// The receipt for the start of the action that `end` finishes, if it is still stored.
     fn find_intent(&self, end: &Receipt) -> Option<&StoredReceipt> {
-        self.held.get(&end.intent?).filter(|intent| intent.kind == ReceiptKind::Intent)
+        self.by_seq.get(&end.intent?).filter(|intent| intent.kind == ReceiptKind::Intent)
     }
 
     fn build_entry(&self, (end, sealed): (Receipt, Envelope)) -> v1::HistoryEntry {
@@ -84,34 +89,34 @@ impl Receipts {
     }
 }
 
-/// One entry per action that ended after sequence number `after`, oldest first, built lazily. Receipts above
-/// `durable` are not on disk yet and are left out.
+/// One entry per action that ended after `after_seq`, oldest first, built lazily. Receipts above `durable_seq` are not
+/// on disk yet and are left out.
 pub fn ended_entries(
     receipts: &Receipts,
-    after: u64,
-    durable: u64,
-    wanted: impl Fn(&Receipt) -> bool,
+    after_seq: u64,
+    durable_seq: u64,
+    is_wanted: impl Fn(&Receipt) -> bool,
 ) -> impl DoubleEndedIterator<Item = v1::HistoryEntry> {
     receipts
-        .end_receipts(after, durable)
-        .map(|(_, held)| held.decode())
-        .filter(move |(receipt, _)| wanted(receipt))
+        .end_receipts(after_seq, durable_seq)
+        .map(|(_, stored)| stored.decode())
+        .filter(move |(receipt, _)| is_wanted(receipt))
         .map(|end| receipts.build_entry(end))
 }
 
-/// The newest entries of [`ended_entries`] that fit into `room` bytes of a message.
+/// The newest entries of [`ended_entries`] that fit into `max_bytes` bytes of a message.
 pub fn newest_ended_entries(
     receipts: &Receipts,
-    durable: u64,
-    room: usize,
-    wanted: impl Fn(&Receipt) -> bool,
+    durable_seq: u64,
+    max_bytes: usize,
+    is_wanted: impl Fn(&Receipt) -> bool,
 ) -> Vec<v1::HistoryEntry> {
     let mut taken = 0;
-    let mut newest: Vec<_> = ended_entries(receipts, 0, durable, wanted)
+    let mut newest: Vec<_> = ended_entries(receipts, 0, durable_seq, is_wanted)
         .rev()
         .take_while(|entry| {
             taken += entry.encoded_len() + ENTRY_OVERHEAD_BYTES;
-            taken <= room
+            taken <= max_bytes
         })
         .collect();
     newest.reverse();
@@ -133,13 +138,13 @@ pub fn incident_steps(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[
 /// A subject's last finished action. For a runbook, the `action` field contains its name. Its `outcome` is updated
 /// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
 /// undone.
-pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
-    let mut own = receipts.end_receipts(0, durable).rev().filter(|(_, held)| held.subject == *subject);
+pub fn last_action(receipts: &Receipts, durable_seq: u64, subject: &SubjectName) -> Option<v1::ActionView> {
+    let mut newest_first = receipts.end_receipts(0, durable_seq).rev().filter(|(_, stored)| stored.subject == *subject);
     // Skip the runbook events that are not repairs, such as a question to the models.
-    let (_, end) = own.find(|(seq, _)| receipts.runbooks.get(seq) != Some(&None))?;
+    let (_, end) = newest_first.find(|(seq, _)| receipts.runbook_repairs.get(seq) != Some(&None))?;
     let (receipt, _) = end.decode();
 
-    let (action, outcome) = match receipts.runbooks.get(&receipt.seq) {
+    let (action, outcome) = match receipts.runbook_repairs.get(&receipt.seq) {
         Some(Some(runbook_repair)) => runbook_repair.clone(),
         _ => (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str())),
     };
@@ -153,15 +158,15 @@ pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> 
     })
 }
 
-/// The sequence number of the newest runbook receipt on disk, or 0 if there is none. `durable` is the number of the
+/// The sequence number of the newest runbook receipt on disk, or 0 if there is none. `durable_seq` is the number of the
 /// last synced record.
-pub fn newest_runbook_receipt(receipts: &Receipts, durable: u64) -> u64 {
-    receipts.runbooks.range(..=durable).next_back().map_or(0, |(seq, _)| *seq)
+pub fn newest_runbook_receipt_seq(receipts: &Receipts, durable_seq: u64) -> u64 {
+    receipts.runbook_repairs.range(..=durable_seq).next_back().map_or(0, |(seq, _)| *seq)
 }
 
 /// The entry of a subject's last finished action, whether or not its receipt is on disk yet.
 pub fn newest_entry(receipts: &Receipts, subject: &SubjectName) -> Option<v1::HistoryEntry> {
-    let (_, end) = receipts.end_receipts(0, u64::MAX).rfind(|(_, held)| held.subject == *subject)?;
+    let (_, end) = receipts.end_receipts(0, u64::MAX).rfind(|(_, stored)| stored.subject == *subject)?;
     Some(receipts.build_entry(end.decode()))
 }
 

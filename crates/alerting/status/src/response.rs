@@ -3,7 +3,7 @@
 //!
 //! 1. **Gather.** The warden has a [`SubjectSituation`]. Another process gets that from the warden's list, and adds the
 //!    [`SubjectDetails`] that the warden may not read.
-//! 2. **Decide.** [`respond`] is pure. Nothing changes its result.
+//! 2. **Decide.** [`decide_response`] is pure. Nothing changes its result.
 //! 3. **Render.** Pages ([`crate::page_text`]), the problem list and `explain` choose which parts to show.
 //!
 //! [`node`] does the second step for the pages that are not about a subject's outage.
@@ -23,7 +23,7 @@ pub use evidence::FaultEvidence;
 pub use lines::{LineLabel, error_text};
 pub use next_step::NextStep;
 pub(crate) use observed::{HeadlineCause, ObservedOutage};
-pub(crate) use tried::NOTHING as NOTHING_TRIED;
+pub(crate) use tried::NOTHING_TRIED;
 pub use tried::summary as tried;
 
 use crate::attention::Attention;
@@ -47,7 +47,7 @@ pub struct SubjectSituation<'a> {
     pub prospect: &'a RepairProspect,
     /// The node's listed problems, of which some explain a subject's state or block its repair.
     pub problems: &'a [Problem],
-    pub site: &'a LocalSetup,
+    pub setup: &'a LocalSetup,
     pub span: Option<OutageSpan>,
     /// Set if the response is for a page that is being delivered.
     pub page: Option<PageInDelivery<'a>>,
@@ -65,15 +65,15 @@ pub struct PageInDelivery<'a> {
 /// Everything that `status`, `explain` and pages say about one subject.
 #[derive(Clone, Debug)]
 pub struct FaultResponse {
-    pub found: HealthAssessment,
+    pub assessment: HealthAssessment,
     /// How the subject is listed. `None` if it works, and has no repair.
     pub listing: Option<(ProblemKind, Severity)>,
     /// One line on the subject's health.
     pub summary: String,
     /// The listed problem that `summary` states, if the subject's health does not show it.
-    pub stated: Option<Problem>,
+    pub summary_problem: Option<Problem>,
     /// The headline of a page. `None` unless the response is for a page about an outage.
-    pub(crate) observed: Option<ObservedOutage>,
+    pub(crate) observed_outage: Option<ObservedOutage>,
     pub span: Option<OutageSpan>,
     pub evidence: FaultEvidence,
     /// The repairs that have run within the span.
@@ -97,13 +97,13 @@ struct AssessedSituation<'a> {
 }
 
 /// Decides what is said about one subject. `details` is `None` in the warden, which may not read them.
-pub fn respond(situation: SubjectSituation<'_>, details: Option<&SubjectDetails>) -> FaultResponse {
-    let none = SubjectDetails::default();
-    let details = details.unwrap_or(&none);
+pub fn decide_response(situation: SubjectSituation<'_>, details: Option<&SubjectDetails>) -> FaultResponse {
+    let no_details = SubjectDetails::default();
+    let details = details.unwrap_or(&no_details);
     let by_agents = health::assess(situation.view, situation.subject);
     let assessment = if details.is_frozen { by_agents.with_frozen_unit() } else { by_agents };
     let listing = observed::listed_kind_and_severity(situation, assessment);
-    let case = AssessedSituation {
+    let assessed = AssessedSituation {
         situation,
         details,
         assessment,
@@ -111,25 +111,25 @@ pub fn respond(situation: SubjectSituation<'_>, details: Option<&SubjectDetails>
         underlying: underlying_problem(situation, assessment, listing),
     };
 
-    let stated = case.underlying.filter(|problem| case.belongs_in_summary(problem));
+    let stated = assessed.underlying.filter(|problem| assessed.belongs_in_summary(problem));
     let summary = match stated {
         Some(problem) => problem.text.trim_end_matches('.').to_owned(),
-        None => observed::summary_line(case),
+        None => observed::summary_line(assessed),
     };
-    let span = case.span();
-    let observed = situation.page.and_then(|page| ObservedOutage::for_page(case, page));
-    let (attention, next_step) = next_step::decide_attention_and_step(case);
+    let span = assessed.span();
+    let observed = situation.page.and_then(|page| ObservedOutage::for_page(assessed, page));
+    let (attention, next_step) = next_step::decide_attention_and_step(assessed);
 
     FaultResponse {
-        found: assessment,
+        assessment,
         listing,
         summary,
-        stated: stated.cloned(),
-        observed,
+        summary_problem: stated.cloned(),
+        observed_outage: observed,
         span,
-        evidence: FaultEvidence::select(case),
-        tried: case.tried_text(span),
-        repair: case.repair_text(),
+        evidence: FaultEvidence::select(assessed),
+        tried: assessed.tried_text(span),
+        repair: assessed.repair_text(),
         attention,
         next_step,
     }
@@ -151,7 +151,7 @@ fn underlying_problem<'a>(
         return None;
     }
 
-    let explains = |problem: &&Problem| match problem.kind {
+    let is_underlying = |problem: &&Problem| match problem.kind {
         ProblemKind::TicksFail
         | ProblemKind::Credential
         | ProblemKind::CheckFails
@@ -164,8 +164,9 @@ fn underlying_problem<'a>(
         _ => false,
     };
 
-    let mut own = situation.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&situation.subject.name));
-    own.find(explains)
+    let mut subject_problems =
+        situation.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&situation.subject.name));
+    subject_problems.find(is_underlying)
 }
 
 impl<'a> AssessedSituation<'a> {
@@ -176,7 +177,8 @@ impl<'a> AssessedSituation<'a> {
         self.situation.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
     }
 
-    /// Whether stating only the agents' view of the subject would hide `problem`.
+    /// Whether the summary must state `problem`, because the agents' view of the subject would hide it: a failure that
+    /// they do not see, an open page, or an error or a stall of a subject that they find healthy.
     fn belongs_in_summary(self, problem: &Problem) -> bool {
         let is_trouble = problem.severity == Severity::Error || problem.kind == ProblemKind::Stalled;
         matches!(problem.kind, ProblemKind::Failing | ProblemKind::Recovering)
@@ -184,7 +186,7 @@ impl<'a> AssessedSituation<'a> {
     }
 
     /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.
-    fn needs_step(self) -> bool {
+    fn needs_repair_step(self) -> bool {
         let SubjectSituation { view, subject, prospect, .. } = self.situation;
         let is_held = subject.held_by.is_some() && !subject.is_out_of_repairs();
         self.assessment.health == Health::Failing
@@ -209,7 +211,7 @@ impl<'a> AssessedSituation<'a> {
 
     /// The problem that the executor is down, if that is what keeps the subject from being repaired.
     fn executor_down_problem(self) -> Option<&'a Problem> {
-        if self.needs_step() { self.find_problem(ProblemKind::ExecutorDown) } else { None }
+        if self.needs_repair_step() { self.find_problem(ProblemKind::ExecutorDown) } else { None }
     }
 
     /// The span of the subject's problem, from the earliest start that any source knows.
@@ -227,20 +229,22 @@ impl<'a> AssessedSituation<'a> {
             details.down_since_ms,
         ];
         let since_ms = starts.into_iter().flatten().min()?;
-        Some(OutageSpan { since_ms, earlier: situation.span.and_then(|span| span.earlier) })
+        Some(OutageSpan { since_ms, earlier_spells: situation.span.and_then(|span| span.earlier_spells) })
     }
 
+    /// Lists the repairs that have run within `span`. `None` if the subject's receipts were not read.
     fn tried_text(self, span: Option<OutageSpan>) -> Option<String> {
-        let SubjectSituation { subject, site, .. } = self.situation;
+        let SubjectSituation { subject, setup, .. } = self.situation;
         let since_ms = span.map_or(u64::MAX, OutageSpan::start_ms);
         Some(tried::summary(
             self.details.receipts.as_deref()?,
             since_ms..u64::MAX,
-            site.steps.running_step(subject),
-            site,
+            setup.steps.running_step(subject),
+            setup,
         ))
     }
 
+    /// Says what happens next to repair the subject, or why nothing does.
     fn repair_text(self) -> Option<String> {
         let SubjectSituation { view, subject, prospect, .. } = self.situation;
         match self.listing {

@@ -54,11 +54,14 @@ impl RepairResults {
         results_file(paths).write(&SavedResults { helped })
     }
 
-    /// Updates the result of a subject's last step from a change of its state. Returns whether the saved results are
-    /// out of date now.
+    /// Updates the result of a subject's last step from a change of its state. It is pending while the subject settles,
+    /// and then says whether the step helped. If settling ends without showing that, the result is dropped.
+    ///
+    /// Returns whether the saved results are out of date now.
     pub(crate) fn on_event(&mut self, event: &WardenEvent) -> bool {
         use StateName::{Settling, Unconfirmed};
         let WardenEvent::StateChanged { subject, from, to, episode, reason } = event else { return false };
+
         let finding = match (*from, *to, *reason) {
             (_, Settling, _) => {
                 self.last_steps.insert(subject.clone(), episode.to_string());
@@ -106,13 +109,13 @@ impl RepairResults {
     }
 
     /// Whether the last step of `episode` helped.
-    pub fn finding(&self, episode: &str) -> Option<Finding> {
+    pub fn episode_result(&self, episode: &str) -> Option<Finding> {
         self.episodes.iter().find(|(known, _)| known == episode).map(|(_, finding)| *finding)
     }
 
     /// The display text for the outcome of the last step of `episode`.
     pub fn outcome_text<'a>(&self, episode: &str, outcome: &'a OpenEnum<ActionOutcome>) -> &'a str {
-        outcome_with_finding(outcome, self.finding(episode))
+        outcome_with_finding(outcome, self.episode_result(episode))
     }
 
     /// The display text for the outcome of a subject's last repair.
@@ -126,22 +129,26 @@ impl RepairResults {
 
     /// Rewords a ladder step's outcome to say whether it helped. Runbook entries are returned unchanged, because a
     /// separate receipt records whether a runbook helped.
-    pub fn reword_outcome(&self, mut entry: HistoryEntry, followed: &SupersededSteps) -> HistoryEntry {
+    pub fn reword_outcome(&self, mut entry: HistoryEntry, superseded: &SupersededSteps) -> HistoryEntry {
         if runbooks::is_runbook_step(entry.rung) {
             return entry;
         }
         entry.outcome = entry.outcome.as_ref().map(|outcome| {
-            let is_followed = followed.0.contains(&entry.seq);
-            let finding = if is_followed { Some(Finding::DidNotHelp) } else { self.finding(&entry.episode) };
+            let is_superseded = superseded.0.contains(&entry.seq);
+            let finding = if is_superseded { Some(Finding::DidNotHelp) } else { self.episode_result(&entry.episode) };
             outcome_with_finding(outcome, finding).into()
         });
         entry
     }
 }
 
+/// The display text for a step's outcome. For a step that ran, it also says whether that helped.
 fn outcome_with_finding(outcome: &OpenEnum<ActionOutcome>, finding: Option<Finding>) -> &str {
+    if *outcome != ActionOutcome::Ok {
+        return history_fields::outcome_text(outcome);
+    }
+
     match finding {
-        _ if *outcome != ActionOutcome::Ok => history_fields::outcome_text(outcome),
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
@@ -158,8 +165,8 @@ impl SupersededSteps {
     /// Finds each repair step that was followed by another in the same episode, which shows that it did not help.
     /// `entries` must be sorted oldest first.
     pub fn from_history<E: std::borrow::Borrow<HistoryEntry>>(entries: impl IntoIterator<Item = E>) -> Self {
-        let mut followed = BTreeSet::new();
-        let mut last = BTreeMap::new();
+        let mut superseded = BTreeSet::new();
+        let mut last_step_by_subject = BTreeMap::new();
         for entry in entries {
             let HistoryEntry { subject, episode, seq, outcome, rung, voters, .. } = entry.borrow();
             // Skip an `Unconfirmed` record, because it is not a new step. It only says that no quorum confirmed the
@@ -173,13 +180,13 @@ impl SupersededSteps {
                 continue;
             }
 
-            let previous = last.insert(subject.clone(), (episode.clone(), *seq));
+            let previous = last_step_by_subject.insert(subject.clone(), (episode.clone(), *seq));
             if let Some((previous_episode, previous_seq)) = previous
                 && previous_episode == *episode
             {
-                followed.insert(previous_seq);
+                superseded.insert(previous_seq);
             }
         }
-        Self(followed)
+        Self(superseded)
     }
 }

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPoli
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 impl HealthAssessment {
     /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
@@ -25,12 +25,13 @@ impl HealthAssessment {
 /// and a unit cannot be masked there in any other way. `init --no-personas` leaves the unit disabled, with a marker.
 pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
     match reason {
-        Reason::Masked => platform().is_nixos(),
+        Reason::Masked => current_platform().is_nixos(),
         Reason::Disabled => stopped_persona_marker(&Paths::system(), persona).exists(),
         _ => false,
     }
 }
 
+/// How this node is set up: its service manager, its runbooks, and each subject's unit, user and ladder.
 #[derive(Clone, Debug, Default)]
 pub struct LocalSetup {
     /// Whether systemd runs the node. False under `zeta-bft up`.
@@ -124,7 +125,7 @@ pub(crate) fn unmask_step(units: &[&str]) -> Option<String> {
         let masked: Vec<_> = units.iter().copied().filter(is_masked).collect();
 
         let command = format!("systemctl unmask {flag}{}", masked.join(" "));
-        masked.first().map(|first| platform().unmask_advice(first, None, &command))
+        masked.first().map(|first| current_platform().unmask_unit_advice(first, None, &command))
     })
 }
 

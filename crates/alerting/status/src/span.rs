@@ -8,22 +8,23 @@ use zeta_bft_settings::duration::human_duration;
 /// A shorter outage is not given a length, because the page reports it as it begins.
 const MIN_SHOWN_LENGTH: Duration = Duration::from_secs(10);
 
+/// When an outage began, with the earlier downtime of a subject that comes and goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutageSpan {
     /// When the present bad spell began, in Unix milliseconds.
     pub since_ms: u64,
     /// The bad spells before it, if the subject comes and goes.
-    pub earlier: Option<BadSpells>,
+    pub earlier_spells: Option<BadSpells>,
 }
 
 impl OutageSpan {
     pub const fn unbroken(since_ms: u64) -> Self {
-        Self { since_ms, earlier: None }
+        Self { since_ms, earlier_spells: None }
     }
 
     /// When the first bad spell began, in Unix milliseconds.
     pub fn start_ms(self) -> u64 {
-        self.earlier.map_or(self.since_ms, |earlier| earlier.since_ms)
+        self.earlier_spells.map_or(self.since_ms, |earlier| earlier.since_ms)
     }
 
     pub(crate) fn length(self, now_ms: u64) -> Duration {
@@ -32,7 +33,7 @@ impl OutageSpan {
 
     /// For how much of the span the subject was down. `None` if it was down for all of it.
     fn partial_downtime(self, now_ms: u64) -> Option<Duration> {
-        let earlier_ms = self.earlier?.down_ms;
+        let earlier_ms = self.earlier_spells?.down_ms;
         let present_ms = now_ms.saturating_sub(self.since_ms);
         Some(Duration::from_millis(earlier_ms.saturating_add(present_ms)))
     }

@@ -13,14 +13,14 @@ use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 /// The ladders that are configured now. The default has none, for a configuration that cannot be loaded.
 #[derive(Clone, Debug, Default)]
 pub struct StepNames {
-    policy: Option<Digest>,
+    policy_digest: Option<Digest>,
     ladders: BTreeMap<String, Vec<RungPolicy>>,
 }
 
 impl StepNames {
     pub fn new(policy: &Policy) -> Self {
         let ladders = policy.subjects.iter().map(|(name, subject)| (name.to_string(), subject.ladder.clone()));
-        Self { policy: Some(policy.digest), ladders: ladders.collect() }
+        Self { policy_digest: Some(policy.digest), ladders: ladders.collect() }
     }
 
     /// The name of the step that `entry` records.
@@ -32,11 +32,12 @@ impl StepNames {
             return &entry.action;
         }
 
-        match self.configured_action(&entry.subject, entry.rung) {
-            Some(action) if authorising_policy(entry) == self.policy => action.name(),
-            _ if entry.detail.starts_with(ROLLBACK_OUTPUT) => Action::ROLLBACK_NAME,
-            _ => &entry.action,
+        if let Some(action) = self.configured_action(&entry.subject, entry.rung)
+            && authorising_policy(entry) == self.policy_digest
+        {
+            return action.name();
         }
+        if entry.detail.starts_with(ROLLBACK_OUTPUT) { Action::ROLLBACK_NAME } else { &entry.action }
     }
 
     /// Replaces the entry's action with its [`Self::name`].
@@ -47,10 +48,10 @@ impl StepNames {
     /// Names each subject's last repair. A view has no receipts, so repairs from before the warden's last start keep
     /// their recorded name: the ladder may have changed since.
     pub fn rename_last_repairs(&self, view: &mut QuorumView) {
-        let own_episodes = format!("{}.", view.warden_instance);
+        let episode_prefix = format!("{}.", view.warden_instance);
         for subject in &mut view.subjects {
             if let Some(last) = &mut subject.last_action
-                && last.episode.starts_with(&own_episodes)
+                && last.episode.starts_with(&episode_prefix)
                 && let Some(action) = self.configured_action(&subject.name, last.rung)
                 && last.action == action.kind().as_str()
             {
@@ -62,7 +63,7 @@ impl StepNames {
     /// The name of the ladder step that is running on `subject`, if one is.
     pub fn running_step(&self, subject: &SubjectView) -> Option<&'static str> {
         let is_open = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
-        let is_running = is_open && !progress::is_under_way(subject);
+        let is_running = is_open && !progress::is_runbook_under_way(subject);
         if !is_running {
             return None;
         }

@@ -34,20 +34,21 @@ fn shown(view: &WardenView) -> v1::QuorumView {
 fn shown_by(view: &WardenView, policy: &Policy, isolation: bool) -> v1::QuorumView {
     quorum_view(
         view,
-        ViewContext { roster: &roster(), policy, isolation, disk_trouble: false, now: now() },
+        ViewContext { roster: &roster(), policy, is_isolated: isolation, has_disk_trouble: false, now: now() },
         None,
         |_| None,
     )
 }
 
 fn tracked(tracker: &ProblemTracker, view: &WardenView, now: Timestamp, unix_ms: u64) -> NodeOverview {
-    let background = ViewContext { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now };
+    let background =
+        ViewContext { roster: &roster(), policy: &policy(), is_isolated: true, has_disk_trouble: false, now };
     tracker.overview(view_without_status(view, background, |_| None), view, background, unix_ms)
 }
 
 fn tracker() -> ProblemTracker {
     let tracker = ProblemTracker::new(LocalSetup::default(), now());
-    tracker.set_surveyed(Vec::new());
+    tracker.set_surveyed_problems(Vec::new());
     tracker
 }
 
@@ -71,16 +72,16 @@ fn facts_with(next: NextAction) -> WardenFacts {
         health: facts::SubjectHealth::Down,
         is_held: false,
         outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false, is_only_noticed: false }),
-        recoveries: 0,
+        recovery_count: 0,
         fault: None,
         is_fault_past: false,
-        next,
+        next_action: next,
         cool_down_left: Duration::from_secs(40),
         is_at_shared_limit: false,
         has_approval_step: false,
-        plan: None,
+        planned_repair: None,
         setbacks: Vec::new(),
-        orders: 0,
+        operator_order_count: 0,
         restarts: None,
         runs: Default::default(),
         start_grace: None,

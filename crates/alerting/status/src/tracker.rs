@@ -12,7 +12,7 @@ use super::span::OutageSpan;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{DiskUse, ProblemStarts, Topic};
+use zeta_bft_alerter::{DiskDependencies, ProblemStarts, Topic};
 use zeta_bft_core::protocol::evidence::{DownCause, PartOfUnit};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
@@ -32,13 +32,13 @@ pub struct ProblemTracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Debug, Default)]
 struct TrackerState {
-    site: LocalSetup,
+    setup: LocalSetup,
     /// When the startup period ends at the latest. During that period, problems that are normal at startup are hidden.
     /// `None` once it is over.
     starting_until: Option<Timestamp>,
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
-    disks: Option<DiskUse>,
+    disks: Option<DiskDependencies>,
     daily_limits: BTreeMap<String, BudgetSpent>,
     facts: WardenFacts,
     warnings: Vec<Problem>,
@@ -54,9 +54,9 @@ struct TrackerState {
 }
 
 impl ProblemTracker {
-    pub fn new(site: LocalSetup, now: Timestamp) -> Self {
+    pub fn new(setup: LocalSetup, now: Timestamp) -> Self {
         Self(Arc::new(Mutex::new(TrackerState {
-            site,
+            setup,
             starting_until: Some(now + START_LIMIT),
             ..TrackerState::default()
         })))
@@ -67,15 +67,15 @@ impl ProblemTracker {
     }
 
     /// Stores the problems found outside the protocol core.
-    pub fn set_surveyed(&self, problems: Vec<Problem>) {
+    pub fn set_surveyed_problems(&self, problems: Vec<Problem>) {
         self.lock_state().surveyed = Some(problems);
     }
 
-    pub fn set_disks(&self, disks: DiskUse) {
+    pub fn set_disks(&self, disks: DiskDependencies) {
         self.lock_state().disks = Some(disks);
     }
 
-    pub fn disks(&self) -> Option<DiskUse> {
+    pub fn disks(&self) -> Option<DiskDependencies> {
         self.lock_state().disks.clone()
     }
 
@@ -95,7 +95,7 @@ impl ProblemTracker {
     }
 
     /// Stores when outages and problems began. The alerter knows that across restarts.
-    pub fn set_starts(&self, starts: ProblemStarts) {
+    pub fn set_problem_starts(&self, starts: ProblemStarts) {
         self.lock_state().starts = starts;
     }
 
@@ -105,7 +105,7 @@ impl ProblemTracker {
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
-    pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [PartOfUnit])>) {
+    pub fn set_unchecked_subjects<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [PartOfUnit])>) {
         self.lock_state().unchecked =
             subjects.filter_map(|(name, parts)| unchecked::unchecked_problem(name, parts)).collect();
     }
@@ -130,15 +130,15 @@ impl ProblemTracker {
     }
 
     pub fn set_runbooks(&self, runbooks: RunbookOverview) {
-        self.lock_state().site.runbooks = runbooks;
+        self.lock_state().setup.runbooks = runbooks;
     }
 
-    pub fn on_event(&self, event: &WardenEvent) {
+    pub fn update_repair_results(&self, event: &WardenEvent) {
         let mut state = self.lock_state();
         state.have_results_changed |= state.results.on_event(event);
     }
 
-    pub fn resume_results(&self, results: RepairResults) {
+    pub fn restore_repair_results(&self, results: RepairResults) {
         self.lock_state().results = results;
     }
 
@@ -151,50 +151,57 @@ impl ProblemTracker {
 
     /// Completes `view` with the node's problem list and overall status. `view` must be the result of
     /// [`super::view_without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of that moment.
-    pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: ViewContext<'_>, unix_ms: u64) -> NodeOverview {
+    pub fn overview(
+        &self,
+        view: QuorumView,
+        snapshot: &WardenView,
+        context: ViewContext<'_>,
+        now_ms: u64,
+    ) -> NodeOverview {
         let mut state = self.lock_state();
-        let others = state.outside_problems(unix_ms);
-        let span_of = |name: &str| state.outage_span(name);
-        let known = WardenKnowledge {
+        let outside_problems = state.outside_problems(now_ms);
+        let outage_span = |name: &str| state.outage_span(name);
+        let knowledge = WardenKnowledge {
             facts: &state.facts,
-            site: &state.site,
-            others: &others,
-            span_of: &span_of,
-            now_ms: unix_ms,
+            setup: &state.setup,
+            outside_problems: &outside_problems,
+            outage_span: &outage_span,
+            now_ms,
         };
 
-        let mut problems = committee::problems(&view, snapshot, at, known);
-        problems.extend(others);
-        problems.extend(view.subjects.iter().filter_map(|subject| state.budget_problem(&view, subject, at)));
-        problems.extend(recovering::problems(&view, &state.starts.open_pages, &problems, &state.site, unix_ms));
+        let mut problems = committee::problems(&view, snapshot, context, knowledge);
+        problems.extend(outside_problems);
+        problems.extend(view.subjects.iter().filter_map(|subject| state.budget_problem(&view, subject, context)));
+        problems.extend(recovering::problems(&view, &state.starts.open_pages, &problems, &state.setup, now_ms));
 
-        state.collapse_startup_problems(&mut problems, &view, at.now);
-        let problems = state.add_start_times(problems, unix_ms);
+        state.collapse_startup_problems(&mut problems, &view, context.now);
+        let problems = state.add_start_times(problems, now_ms);
         let results = state.results.clone().with_spent_ladders(&view);
         NodeOverview::new(view, problems, results)
     }
 }
 
-fn spent_budget(subject: &SubjectView, at: ViewContext<'_>) -> Option<BudgetSpent> {
+/// The subject's own repair budget, if none of it is left.
+fn spent_budget(subject: &SubjectView, context: ViewContext<'_>) -> Option<BudgetSpent> {
     if subject.budget > 0 {
         return None;
     }
-    let budget = &at.policy.subject(&at.policy.named(&subject.name).ok()?)?.budget;
+    let budget = &context.policy.subject(&context.policy.named(&subject.name).ok()?)?.budget;
     Some(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill })
 }
 
 impl TrackerState {
     /// The problems that the warden's view does not show.
     fn outside_problems(&self, now_ms: u64) -> Vec<Problem> {
-        let unix_ms = |at| now_ms.saturating_sub(self.facts.at.saturating_since(at).as_millis() as u64);
+        let to_unix_ms = |at| now_ms.saturating_sub(self.facts.at.saturating_since(at).as_millis() as u64);
 
         let surveyed = self.surveyed.as_deref().unwrap_or_default();
         let mut problems = surveyed.to_vec();
-        problems.extend(fleet::reported_problems(&self.facts, surveyed, self.site.on_systemd));
-        problems.extend(crashes::frequent_crash_problems(&self.facts, &self.site));
-        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
-        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
-        problems.extend(crashes::failed_job_problems(&self.facts, &self.starts.problems, &self.site));
+        problems.extend(fleet::reported_problems(&self.facts, surveyed, self.setup.on_systemd));
+        problems.extend(crashes::frequent_crash_problems(&self.facts, &self.setup));
+        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.setup, to_unix_ms));
+        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.setup, to_unix_ms));
+        problems.extend(crashes::failed_job_problems(&self.facts, &self.starts.problems, &self.setup));
         problems
             .extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).chain(&self.acks).cloned());
 
@@ -203,8 +210,9 @@ impl TrackerState {
         problems
     }
 
+    /// Describes the open page about `subject`, with the required unit whose failure keeps it down, if any.
     fn open_page<'a>(&'a self, subject: &'a str) -> OpenPage<'a> {
-        let failed_unit = match self.facts.subject(subject).map(|facts| &facts.next) {
+        let failed_unit = match self.facts.subject(subject).map(|facts| &facts.next_action) {
             Some(NextAction::NoRepair(RepairObstacle::LeftDown {
                 cause: Some(DownCause::FailureOf(unit)), ..
             })) => Some(unit),
@@ -213,13 +221,15 @@ impl TrackerState {
         OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
     }
 
-    fn budget_problem(&self, view: &QuorumView, subject: &SubjectView, at: ViewContext<'_>) -> Option<Problem> {
+    /// The warning that the subject's own repair budget, or a daily limit, is used up.
+    fn budget_problem(&self, view: &QuorumView, subject: &SubjectView, context: ViewContext<'_>) -> Option<Problem> {
         // The response to k3s's fault says what is in the way of its restart.
-        if self.facts.subject(&subject.name).is_some_and(|facts| matches!(facts.plan, Some(PlannedRepair::Blocked(_))))
-        {
+        let plan = self.facts.subject(&subject.name).and_then(|facts| facts.planned_repair.as_ref());
+        if matches!(plan, Some(PlannedRepair::Blocked(_))) {
             return None;
         }
-        let spent = spent_budget(subject, at).or_else(|| self.daily_limits.get(&subject.name).copied())?;
+
+        let spent = spent_budget(subject, context).or_else(|| self.daily_limits.get(&subject.name).copied())?;
         committee::budget_problem(view, subject, spent)
     }
 
@@ -245,28 +255,35 @@ impl TrackerState {
     }
 
     /// Gives each problem its earliest known start, and remembers when each was first seen.
-    fn add_start_times(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
-        let known = std::mem::take(&mut self.first_seen_ms);
-        let topics: Vec<_> = problems.iter().map(|problem| problem.to_listed().map(|listed| listed.topic)).collect();
+    ///
+    /// A problem about a subject's health or repair starts with that subject's outage. Any other starts at the earliest
+    /// of its own start, its first sighting, and the start that the alerter knows.
+    fn add_start_times(&mut self, problems: Vec<Problem>, now_ms: u64) -> Vec<Problem> {
+        let previously_seen = std::mem::take(&mut self.first_seen_ms);
+        let topics: Vec<_> =
+            problems.iter().map(|problem| problem.to_listed_problem().map(|listed| listed.topic)).collect();
 
         let add_start = |(problem, topic): (Problem, &Option<Topic>)| {
+            // A persona without a good tick that is then found failing keeps its start.
             let kind = if problem.kind == ProblemKind::NoGoodTick { ProblemKind::Failing } else { problem.kind };
             let key = (kind, problem.subject.clone(), problem.key.clone());
-            let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
+            let first_seen = previously_seen.get(&key).copied().unwrap_or(now_ms);
             self.first_seen_ms.insert(key, first_seen);
 
             let subject = if problem.kind.is_health_or_repair() { problem.subject.as_deref() } else { None };
-            if let Some(OutageSpan { since_ms, earlier }) = subject.and_then(|name| self.outage_span(name)) {
-                return Problem { since_ms: Some(since_ms), earlier, ..problem };
+            if let Some(OutageSpan { since_ms, earlier_spells: earlier }) =
+                subject.and_then(|name| self.outage_span(name))
+            {
+                return Problem { since_ms: Some(since_ms), earlier_spells: earlier, ..problem };
             }
 
             // Problems that share a page may have begun at different times.
             let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
-            let paged = match topic {
+            let alerter_start = match topic {
                 Some(topic) if has_own_page => self.starts.problems.get(topic),
                 _ => None,
             };
-            let start = paged.copied().or_else(|| self.agent_outage_start(&problem));
+            let start = alerter_start.copied().or_else(|| self.agent_outage_start(&problem));
             Problem { is_start_known: problem.since_ms.is_some(), ..problem }
                 .with_start(Some(first_seen))
                 .with_start(start)
@@ -287,9 +304,11 @@ impl TrackerState {
         self.starts.outages.get(unit.name.as_str()).copied()
     }
 
+    /// When the subject's outage began, with its earlier downtime. The alerter's start is preferred, because it
+    /// outlasts a restart of the warden.
     fn outage_span(&self, name: &str) -> Option<OutageSpan> {
         let outage = self.facts.subject(name)?.outage;
         let since_ms = self.starts.outages.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
-        Some(OutageSpan { since_ms, earlier: self.starts.earlier_spells.get(name).copied() })
+        Some(OutageSpan { since_ms, earlier_spells: self.starts.earlier_spells.get(name).copied() })
     }
 }

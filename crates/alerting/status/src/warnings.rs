@@ -3,7 +3,8 @@
 //! Warnings page and appear in the problem list. They never affect a verdict or a ladder step, but a runbook's
 //! precondition can require a warning.
 //!
-//! * Each agent collects its warnings on a [`WarningBoard`](zeta_bft_published::warnings::Board), which publishes them.
+//! * Each agent collects its warnings on a [`WarningBoard`](zeta_bft_published::warnings::WarningBoard), which
+//!   publishes them.
 //! * The warden reads all agents' files ([`WarningReports`]). A warning counts once a quorum of vendors gives the same
 //!   cause, [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
 //!   operator is told to run.
@@ -14,7 +15,7 @@
 use crate::agreement;
 use crate::problems::{Problem, ProblemKind, Severity};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
+use zeta_bft_core::protocol::forecast::{RestartForecast, TrialRestart};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -60,11 +61,14 @@ const fn generic_text(cause: PageCause) -> &'static str {
     }
 }
 
+/// Lists an agreed warning about `subject` as a problem. It is only a notice if the warning does not ask for a page.
 pub fn warning_problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Problem {
-    let severity = match cause {
-        _ if !warning.page => Severity::Notice,
-        PageCause::Credential => Severity::Error,
-        _ => Severity::Warning,
+    let severity = if !warning.page {
+        Severity::Notice
+    } else if cause == PageCause::Credential {
+        Severity::Error
+    } else {
+        Severity::Warning
     };
     let problem = Problem::new(problem_kind(cause), severity, warning.text.to_safe_line(), &warning.next_step)
         .with_subject(subject.as_str());
@@ -121,8 +125,11 @@ impl WarningReports {
         agreed
     }
 
-    /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the advice for
-    /// the operator (`next_step`), on whether to page, and on the related units or paths.
+    /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the next step, on
+    /// whether to page, and on the related units or paths.
+    ///
+    /// Its flags, start, container run and text each need a quorum too. Without one for the text, a generic text is
+    /// used, and one agent's words are quoted as the error.
     fn merge(&self, cause: PageCause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
@@ -140,7 +147,10 @@ impl WarningReports {
         let is_crash_loop = quorum_says(&|warning| warning.is_crash_loop);
         let is_ending = quorum_says(&|warning| warning.is_ending);
         let starts = reports.iter().filter_map(|(_, warning)| warning.since_ms);
-        let since_ms = starts.filter(|at| quorum_says(&|warning| warning.since_ms.is_some_and(|own| own <= *at))).min();
+        // The earliest time by which a quorum says that the fault had begun.
+        let since_ms = starts
+            .filter(|start_ms| quorum_says(&|warning| warning.since_ms.is_some_and(|since_ms| since_ms <= *start_ms)))
+            .min();
 
         let runs: Vec<_> =
             reports.iter().filter_map(|(vendor, warning)| Some((*vendor, warning.run.as_ref()?))).collect();
@@ -176,42 +186,48 @@ impl WarningReports {
         Some(Sentence::median(&texts))
     }
 
-    /// What a quorum plans for a failing k3s.
-    pub fn forecast(&self) -> Forecast {
-        let agreed_restart = |is_known_fix: bool| {
+    /// What a quorum plans for a failing k3s. It prefers a restart that is a known fix, then any restart, and then the
+    /// reason that blocks one.
+    pub fn forecast(&self) -> RestartForecast {
+        let agreed_restart = |only_known_fix: bool| {
             let at_ns = self.quorum_time(|forecast| match forecast.restart? {
-                TrialRestart::At { at_ns, is_known_fix: is_known } => (is_known || !is_known_fix).then_some(at_ns),
+                TrialRestart::At { at_ns, is_known_fix } => (is_known_fix || !only_known_fix).then_some(at_ns),
                 TrialRestart::Blocked(_) => None,
             })?;
-            Some(TrialRestart::At { at_ns, is_known_fix })
+            Some(TrialRestart::At { at_ns, is_known_fix: only_known_fix })
         };
+        let known_fix = agreed_restart(true);
+        let any_restart = || agreed_restart(false);
+
         let mut plans = self.files.iter().filter_map(|(_, file)| file.forecast.restart);
         let blocked = plans.find(|plan| self.quorum_finds(|file| file.forecast.restart == Some(*plan)));
 
-        Forecast {
-            restart: agreed_restart(true).or_else(|| agreed_restart(false)).or(blocked),
+        RestartForecast {
+            restart: known_fix.or_else(any_restart).or(blocked),
             failing_since_ns: self.quorum_time(|forecast| forecast.failing_since_ns),
         }
     }
 
     /// The earliest moment by which the `time` of each vendor in a quorum has come. One vendor cannot bring it forward.
-    fn quorum_time(&self, time: impl Fn(Forecast) -> Option<u64>) -> Option<u64> {
+    fn quorum_time(&self, time: impl Fn(RestartForecast) -> Option<u64>) -> Option<u64> {
         let times = self.files.iter().filter_map(|(_, file)| time(file.forecast));
-        times.filter(|at| self.quorum_finds(|file| time(file.forecast).is_some_and(|own| own <= *at))).min()
+        let is_reached_by_quorum =
+            |moment: &u64| self.quorum_finds(|file| time(file.forecast).is_some_and(|reported| reported <= *moment));
+        times.filter(is_reached_by_quorum).min()
     }
 
     /// Whether a quorum has ruled out every warning of `cause`.
-    pub fn have_all_ended(&self, cause: PageCause) -> bool {
+    pub fn have_all_warnings_ended(&self, cause: PageCause) -> bool {
         self.quorum_finds(|file| {
-            file.warnings_for(cause).is_some_and(<[_]>::is_empty) && file.unknown_keys(cause).is_empty()
+            file.warnings_for(cause).is_some_and(<[_]>::is_empty) && file.unchecked_keys(cause).is_empty()
         })
     }
 
     /// Whether a quorum has checked for this warning without finding it, and no quorum still reports it.
-    pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
+    pub fn has_warning_ended(&self, cause: PageCause, key: &str) -> bool {
         let lists = |file: &PublishedWarnings| file.find(cause, key).is_some();
         let has_checked = |file: &PublishedWarnings| {
-            file.warnings_for(cause).is_some() && file.unknown_keys(cause).iter().all(|other| other != key)
+            file.warnings_for(cause).is_some() && file.unchecked_keys(cause).iter().all(|other| other != key)
         };
         self.quorum_finds(|file| has_checked(file) && !lists(file)) && !self.quorum_finds(lists)
     }
@@ -250,7 +266,7 @@ mod tests {
         let at = |at_ns, is_known_fix| Some(TrialRestart::At { at_ns, is_known_fix });
         let agreed = |plans: [Option<TrialRestart>; 3]| {
             let files = ["a", "b", "c"].into_iter().zip(plans).map(|(vendor, restart)| {
-                let forecast = Forecast { restart, failing_since_ns: None };
+                let forecast = RestartForecast { restart, failing_since_ns: None };
                 (VendorId::new(vendor).unwrap(), PublishedWarnings { forecast, ..PublishedWarnings::default() })
             });
             WarningReports { files: files.collect(), quorum: 2 }.forecast().restart
@@ -388,13 +404,16 @@ mod tests {
     fn an_unknown_key_does_not_end_but_the_others_of_its_cause_do() {
         let mut all = reports(&[("a", Some(Vec::new())), ("b", Some(Vec::new()))]);
         all.files[0].1.unknown.insert(CAUSE.to_string(), vec!["/".to_owned()]);
-        assert_eq!(["/", "/var"].map(|key| all.has_ended(CAUSE, key)), [false, true]);
+        assert_eq!(["/", "/var"].map(|key| all.has_warning_ended(CAUSE, key)), [false, true]);
     }
 
     #[test]
     fn a_warning_ends_only_when_two_vendors_have_checked() {
         let clear = Some(Vec::new());
-        assert!(!reports(&[("a", clear.clone()), ("b", None)]).has_ended(CAUSE, "/"));
-        assert!(reports(&[("a", clear.clone()), ("b", clear), ("c", Some(vec![warning("x")]))]).has_ended(CAUSE, "/"));
+        assert!(!reports(&[("a", clear.clone()), ("b", None)]).has_warning_ended(CAUSE, "/"));
+        assert!(
+            reports(&[("a", clear.clone()), ("b", clear), ("c", Some(vec![warning("x")]))])
+                .has_warning_ended(CAUSE, "/")
+        );
     }
 }

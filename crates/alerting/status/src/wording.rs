@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The display text for [`Reason::NotFound`] when the subject is a persona.
 pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not exist";
@@ -29,16 +29,21 @@ pub fn health_headline(subject: &SubjectView, assessment: HealthAssessment) -> S
         return format!("{name}: it {}, and is being repaired", fault_in_past_tense(fault));
     }
 
+    if assessment.reason == Some(Reason::NotFound) && subject.kind == KindName::Persona {
+        let advice = if current_platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
+        return format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}");
+    }
+    if assessment.is_declared_stopped(subject) {
+        return format!("{name}: stopped by the configuration");
+    }
+    if assessment.awaits_cli() {
+        return format!("{name}: waits for its CLI to be installed");
+    }
+    if assessment.first_tick == Some(FirstTick::Running) {
+        return format!("{name}: starting: its first tick is running");
+    }
+
     match (assessment.health, assessment.reason) {
-        (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => {
-            let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
-            format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
-        }
-        _ if assessment.is_declared_stopped(subject) => format!("{name}: stopped by the configuration"),
-        _ if assessment.awaits_cli() => format!("{name}: waits for its CLI to be installed"),
-        _ if assessment.first_tick == Some(FirstTick::Running) => {
-            format!("{name}: starting: its first tick is running")
-        }
         (_, reason) if assessment.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
         }
@@ -70,7 +75,7 @@ pub(crate) fn fault_under_repair(subject: &SubjectView, assessment: HealthAssess
     let is_acting = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
     let sees_only_job = assessment.health == Health::Unknown && assessment.reason == Some(Reason::JobPending);
     // A runbook may be preventive.
-    let is_step = is_acting && !progress::is_under_way(subject);
+    let is_step = is_acting && !progress::is_runbook_under_way(subject);
     if !is_step || !sees_only_job {
         return None;
     }
@@ -162,7 +167,7 @@ pub(crate) fn is_repair_idle(subject: &SubjectView) -> bool {
 pub fn repair_text(
     subject: &SubjectView,
     threshold: usize,
-    observing: bool,
+    is_observe_mode: bool,
     action: Option<&Action>,
 ) -> Option<String> {
     let name = &subject.name;
@@ -187,8 +192,12 @@ pub fn repair_text(
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
     };
 
-    Some(match subject.state.known()? {
-        _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),
+    let state = subject.state.known()?;
+    if progress::is_runbook_under_way(subject) {
+        return Some("a runbook is in progress. See `zeta-bft runbooks`".to_owned());
+    }
+
+    Some(match state {
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
         StateName::Challenged => format!("checking {class} again before a repair"),
@@ -197,7 +206,7 @@ pub fn repair_text(
         }
         StateName::Certified => format!("{class} confirmed"),
         StateName::AwaitingApproval => format!("{step} for {class} needs approval{left}"),
-        StateName::Settling | StateName::Unconfirmed if observing => {
+        StateName::Settling | StateName::Unconfirmed if is_observe_mode => {
             format!("{step} would have run for {class}, but the mode is observe")
         }
         StateName::Acting => format!("running {step} for {class}"),

@@ -34,30 +34,30 @@ struct QueuedChanges {
 }
 
 #[derive(Debug, Default)]
-struct ChangeChannel {
+struct ConnectionChangeChannel {
     waiting: Mutex<QueuedChanges>,
     changed: Notify,
 }
 
-impl ChangeChannel {
+impl ConnectionChangeChannel {
     fn lock_queue(&self) -> MutexGuard<'_, QueuedChanges> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct ChangeSender(Arc<ChangeChannel>);
+pub(super) struct ConnectionChangeSender(Arc<ConnectionChangeChannel>);
 
 /// The receiver used by the event loop. Dropping it closes the connections that are still queued.
 #[derive(Debug)]
-pub(super) struct ChangeReceiver(Arc<ChangeChannel>);
+pub(super) struct ConnectionChangeReceiver(Arc<ConnectionChangeChannel>);
 
-pub(super) fn change_channel() -> (ChangeSender, ChangeReceiver) {
-    let shared = Arc::<ChangeChannel>::default();
-    (ChangeSender(Arc::clone(&shared)), ChangeReceiver(shared))
+pub(super) fn change_channel() -> (ConnectionChangeSender, ConnectionChangeReceiver) {
+    let shared = Arc::<ConnectionChangeChannel>::default();
+    (ConnectionChangeSender(Arc::clone(&shared)), ConnectionChangeReceiver(shared))
 }
 
-impl ChangeSender {
+impl ConnectionChangeSender {
     /// Queues a new connection and returns its number.
     pub(super) fn report_connected(
         &self,
@@ -77,7 +77,7 @@ impl ChangeSender {
 
     /// Queues a notice that connection `number` has closed, unless a change for a newer connection of this persona is
     /// already queued.
-    pub(super) fn report_closed(&self, persona: PersonaId, number: u64) -> Result<(), EventLoopGone> {
+    pub(super) fn report_disconnected(&self, persona: PersonaId, number: u64) -> Result<(), EventLoopGone> {
         let mut waiting = self.0.lock_queue();
         if waiting.closed {
             return Err(EventLoopGone);
@@ -90,7 +90,7 @@ impl ChangeSender {
     }
 }
 
-impl ChangeReceiver {
+impl ConnectionChangeReceiver {
     /// Waits for a change, then takes all queued ones (at most one per peer). Cancel safe.
     pub(super) async fn next(&self) -> ConnectionChanges {
         loop {
@@ -103,7 +103,7 @@ impl ChangeReceiver {
     }
 }
 
-impl Drop for ChangeReceiver {
+impl Drop for ConnectionChangeReceiver {
     fn drop(&mut self) {
         let mut waiting = self.0.lock_queue();
         waiting.closed = true;
@@ -119,13 +119,13 @@ impl ConnectionLogLimiter {
     /// How many log lines about one peer are allowed in a burst. This is enough for a normal day's disconnects.
     const BURST: u32 = 60;
     /// The minimum time between log lines about one peer, once it has used up `BURST`.
-    const PAUSE: Duration = Duration::from_secs(60);
+    const MIN_LINE_GAP: Duration = Duration::from_secs(60);
 
     /// Returns `Some` if a line about the peer may be logged now, with the number of lines suppressed since the last
     /// one.
-    pub(super) fn admit(&mut self, peer: &PersonaId, now: Timestamp) -> Option<u64> {
+    pub(super) fn admit_line(&mut self, peer: &PersonaId, now: Timestamp) -> Option<u64> {
         let (budget, suppressed) = self.0.entry(peer.clone()).or_default();
-        if budget.get_or_insert_with(|| TokenBucket::each(Self::PAUSE, Self::BURST)).admit(now) {
+        if budget.get_or_insert_with(|| TokenBucket::each(Self::MIN_LINE_GAP, Self::BURST)).admit(now) {
             return Some(std::mem::take(suppressed));
         }
         *suppressed += 1;
@@ -156,7 +156,7 @@ mod tests {
         let first = sender.report_connected(persona("lior"), connection()).unwrap();
         for _ in 0..1_000 {
             let number = sender.report_connected(persona("lior"), connection()).unwrap();
-            sender.report_closed(persona("lior"), number - 1).unwrap();
+            sender.report_disconnected(persona("lior"), number - 1).unwrap();
         }
         let otto = sender.report_connected(persona("otto"), connection()).unwrap();
         let changes = changed.next().await;
@@ -164,7 +164,7 @@ mod tests {
         let lior = &changes[&persona("lior")];
         assert_eq!((lior.number, lior.connection.is_some()), (first + 1_000, true), "an older close is ignored");
         assert_eq!(changes[&persona("otto")].number, otto);
-        sender.report_closed(persona("otto"), otto).unwrap();
+        sender.report_disconnected(persona("otto"), otto).unwrap();
         assert!(changed.next().await[&persona("otto")].connection.is_none());
     }
 
@@ -176,17 +176,17 @@ mod tests {
         drop(changed);
         assert_eq!(ends.dropped.try_recv(), Err(tokio::sync::oneshot::error::TryRecvError::Closed));
         assert_eq!(sender.report_connected(persona("lior"), self::connection()), Err(EventLoopGone));
-        assert_eq!(sender.report_closed(persona("lior"), 1), Err(EventLoopGone));
+        assert_eq!(sender.report_disconnected(persona("lior"), 1), Err(EventLoopGone));
     }
 
     #[test]
     fn log_lines_about_a_flapping_peer_are_limited_and_counted() {
         let mut log = ConnectionLogLimiter::default();
         let start = Timestamp::from_nanos(7);
-        let said = (0..1_000).filter(|_| log.admit(&persona("lior"), start).is_some()).count();
+        let said = (0..1_000).filter(|_| log.admit_line(&persona("lior"), start).is_some()).count();
         assert_eq!(said, 60);
-        assert_eq!(log.admit(&persona("otto"), start), Some(0), "each peer has its own");
-        assert_eq!(log.admit(&persona("lior"), start + ConnectionLogLimiter::PAUSE), Some(940));
-        assert_eq!(log.admit(&persona("lior"), start + ConnectionLogLimiter::PAUSE), None);
+        assert_eq!(log.admit_line(&persona("otto"), start), Some(0), "each peer has its own");
+        assert_eq!(log.admit_line(&persona("lior"), start + ConnectionLogLimiter::MIN_LINE_GAP), Some(940));
+        assert_eq!(log.admit_line(&persona("lior"), start + ConnectionLogLimiter::MIN_LINE_GAP), None);
     }
 }

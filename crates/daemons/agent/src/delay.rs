@@ -25,13 +25,13 @@ pub(super) struct DelayedStatements {
 }
 
 impl DelayedStatements {
-    pub(super) fn new(heartbeat: Duration) -> Self {
-        let delay = (heartbeat / 5).min(Duration::from_millis(50));
+    pub(super) fn new(heartbeat_interval: Duration) -> Self {
+        let delay = (heartbeat_interval / 5).min(Duration::from_millis(50));
         Self { delay, paused_until: None, has_voted: false, waiting: StatementBatch::default() }
     }
 
     /// Starts delaying statements, unless they are already being delayed.
-    pub(super) fn pause(&mut self, now: Timestamp) {
+    pub(super) fn start_delay(&mut self, now: Timestamp) {
         self.paused_until.get_or_insert(now + self.delay);
     }
 
@@ -43,7 +43,8 @@ impl DelayedStatements {
         self.waiting.to_peers.push(statement);
     }
 
-    /// Queues a statement for the warden, or returns it if it must be sent now.
+    /// Returns the statement if it must be sent to the warden now. Only a heartbeat that follows a vote within the
+    /// current delay is queued instead, because the vote has already told the warden the new verdict.
     pub(super) fn push_for_warden(&mut self, statement: Envelope) -> Option<Envelope> {
         if statement.domain == Domain::Heartbeat && self.has_voted {
             self.waiting.to_warden.push(statement);
@@ -58,7 +59,7 @@ impl DelayedStatements {
         self.waiting.to_warden.clear();
     }
 
-    /// The statements to send now.
+    /// Takes all queued statements, unless the delay is still running.
     pub(super) fn take_due(&mut self, now: Timestamp) -> StatementBatch {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
@@ -88,13 +89,13 @@ mod tests {
         let vote = |n| statement(Domain::Vote, n);
         let heartbeat = |n| statement(Domain::Heartbeat, n);
         assert_eq!(delayed.push_for_warden(vote(1)), Some(vote(1)));
-        delayed.pause(at(0));
+        delayed.start_delay(at(0));
         assert_eq!(delayed.push_for_warden(heartbeat(2)), Some(heartbeat(2)));
         assert_eq!(delayed.push_for_warden(vote(3)), Some(vote(3)));
         assert_eq!(delayed.push_for_warden(heartbeat(4)), None);
         assert_eq!(delayed.push_for_warden(vote(5)), Some(vote(5)));
         delayed.push_for_peers(vote(5));
-        delayed.pause(at(40));
+        delayed.start_delay(at(40));
         assert_eq!(delayed.take_due(at(49)), StatementBatch::default());
         assert_eq!(delayed.take_due(at(50)), StatementBatch { to_peers: vec![vote(5)], to_warden: vec![heartbeat(4)] });
         assert_eq!(delayed.push_for_warden(heartbeat(6)), Some(heartbeat(6)));

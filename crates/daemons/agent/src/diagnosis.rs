@@ -16,7 +16,7 @@ use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_diagnosis::request::{self, DiagnosisRequest};
 use zeta_bft_net::diagnosis_v1::ReportRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
-use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_net::grpc::client::connect_with_rare_pings;
 use zeta_bft_published::opinion::ModelReply;
 use zeta_bft_runbooks::ask_wrapper;
 
@@ -55,6 +55,7 @@ struct DiagnosisJob {
 }
 
 impl DiagnosisJob {
+    /// Spawns a task that asks the model, once `may_ask` is set, and then keeps reporting its reply to the warden.
     fn start(self) -> RunningJob {
         let (may_ask, permission) = watch::channel(false);
         let task = async move {
@@ -90,15 +91,16 @@ impl DiagnosisJob {
 
     async fn keep_reporting(&self, progress: InquiryProgress) {
         loop {
-            if let Err(error) = self.report(&progress).await {
+            if let Err(error) = self.report_to_warden(&progress).await {
                 tracing::debug!(error, "cannot report on a diagnosis; will retry");
             }
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
 
-    async fn report(&self, progress: &InquiryProgress) -> Result<(), String> {
-        let warden = connect_quietly(&self.settings.paths.warden_socket()).await.map_err(|error| error.to_string())?;
+    async fn report_to_warden(&self, progress: &InquiryProgress) -> Result<(), String> {
+        let warden =
+            connect_with_rare_pings(&self.settings.paths.warden_socket()).await.map_err(|error| error.to_string())?;
         let report = ReportRequest { id: self.request.id, progress: to_json(progress) };
         let sent = DiagnosisServiceClient::new(warden.channel).report(report).await;
         sent.map(drop).map_err(|status| status.message().to_owned())

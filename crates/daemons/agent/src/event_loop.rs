@@ -47,8 +47,8 @@ pub(super) struct EventLoop<C: StatementCodec> {
     lateness: LatenessReporter,
     delayed: DelayedStatements,
     /// The protocol core's next deadline.
-    due: Timestamp,
-    observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
+    core_deadline: Timestamp,
+    observer_challenges: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
     health: DaemonHealth,
     receipts: watch::Sender<Option<Envelope>>,
     last_heartbeats: BTreeMap<PersonaId, Timestamp>,
@@ -73,13 +73,13 @@ impl<C: StatementCodec> EventLoop<C> {
             pace: observers.pace,
             lateness: LatenessReporter::new(slowness::report_path(&context.paths, &context.me)),
             delayed: DelayedStatements::new(context.policy.timing.heartbeat),
-            due: now,
+            core_deadline: now,
             machine,
             context,
             warden: None,
             peers: BTreeMap::new(),
             change_log: ConnectionLogLimiter::default(),
-            observers: observers.challenges,
+            observer_challenges: observers.challenges,
             health,
             receipts,
             last_heartbeats: BTreeMap::new(),
@@ -93,14 +93,15 @@ impl<C: StatementCodec> EventLoop<C> {
     pub(super) async fn run(mut self, mut receiver: EventReceiver) {
         let mut alarm = Alarm::new();
         loop {
-            let due = self.delayed.delay_end().map_or(self.due, |delayed| delayed.min(self.due));
-            let message = receiver.next(alarm.sleep_until(due)).await;
-            self.check_for_resume();
+            let wake_at =
+                self.delayed.delay_end().map_or(self.core_deadline, |delayed| delayed.min(self.core_deadline));
+            let message = receiver.next(alarm.sleep_until(wake_at)).await;
+            self.report_resume_from_suspend();
             if let Some(message) = message {
                 self.handle_message(message);
             }
             self.run_timer_if_due();
-            self.send_delayed();
+            self.send_due_statements();
             self.update_gauges();
             self.watchdog.feed();
         }
@@ -127,7 +128,7 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             LoopMessage::PeerChanges(changes) => {
                 for (peer, change) in changes {
-                    self.change_connection(peer, change);
+                    self.apply_connection_change(peer, change);
                 }
             }
             LoopMessage::Fetch { author, session_key, seq, answer } => {
@@ -137,18 +138,24 @@ impl<C: StatementCodec> EventLoop<C> {
         }
     }
 
-    fn change_connection(&mut self, persona: PersonaId, ConnectionChange { number, connection }: ConnectionChange) {
+    /// Stores a peer's new connection or removes its closed one, and tells the protocol core. A connection that is
+    /// replaced counts as lost. A close is ignored if the peer already has a newer connection.
+    fn apply_connection_change(
+        &mut self,
+        persona: PersonaId,
+        ConnectionChange { number, connection }: ConnectionChange,
+    ) {
         if let Some(connection) = connection {
-            if let Some(unsaid) = self.change_log.admit(&persona, clock::now()) {
-                info!(peer = %persona, unsaid, "peer connected");
+            if let Some(suppressed) = self.change_log.admit_line(&persona, clock::now()) {
+                info!(peer = %persona, unsaid = suppressed, "peer connected");
             }
             if self.peers.insert(persona.clone(), (number, connection)).is_some() {
                 self.step(AgentInput::PeerLost(persona.clone()));
             }
             self.step(AgentInput::PeerConnected(persona));
-        } else if self.peers.get(&persona).is_some_and(|(held, _)| *held <= number) {
-            if let Some(unsaid) = self.change_log.admit(&persona, clock::now()) {
-                info!(peer = %persona, unsaid, "peer disconnected");
+        } else if self.peers.get(&persona).is_some_and(|(current, _)| *current <= number) {
+            if let Some(suppressed) = self.change_log.admit_line(&persona, clock::now()) {
+                info!(peer = %persona, unsaid = suppressed, "peer disconnected");
             }
             self.peers.remove(&persona);
             if let Some(pulses) = &mut self.pulses {
@@ -161,12 +168,12 @@ impl<C: StatementCodec> EventLoop<C> {
     /// Runs the protocol core's timer if it is due. Called after every input, so that a stream of inputs cannot starve
     /// the timer.
     fn run_timer_if_due(&mut self) {
-        if self.due <= clock::now() {
+        if self.core_deadline <= clock::now() {
             self.step(AgentInput::Timer);
         }
     }
 
-    fn check_for_resume(&mut self) {
+    fn report_resume_from_suspend(&mut self) {
         if self.suspend.resumed() {
             info!("the node resumed from suspend");
             self.step(AgentInput::Resumed);
@@ -177,7 +184,7 @@ impl<C: StatementCodec> EventLoop<C> {
     /// exchanged first.
     fn step(&mut self, input: AgentInput) {
         let mut now = clock::now();
-        if self.due <= now
+        if self.core_deadline <= now
             && let Some(pulses) = &mut self.pulses
         {
             for fetch in pulses.exchange(&mut self.machine, &self.context, self.peers.keys()) {
@@ -187,15 +194,15 @@ impl<C: StatementCodec> EventLoop<C> {
         }
 
         let from_peer = matches!(input, AgentInput::FromPeer { .. });
-        self.lateness.record_delay(now, now.saturating_since(self.due));
+        self.lateness.record_delay(now, now.saturating_since(self.core_deadline));
         let effects = self.machine.step(now, input);
         self.pace.set_idle(self.machine.is_idle(now));
         self.pace.set_slow(self.machine.is_slow());
 
         for effect in effects {
             if let AgentEffect::Event(AgentEvent::VerdictChanged(verdict)) = &effect {
-                self.pace.set_verdict(verdict);
-                self.delayed.pause(now);
+                self.pace.record_verdict(verdict);
+                self.delayed.start_delay(now);
             }
             self.apply_effect(effect);
         }
@@ -204,10 +211,10 @@ impl<C: StatementCodec> EventLoop<C> {
         }
 
         // A deadline in the past means "at once", so lateness counts from now.
-        self.due = self.machine.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
+        self.core_deadline = self.machine.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
     }
 
-    fn send_delayed(&mut self) {
+    fn send_due_statements(&mut self) {
         let StatementBatch { to_peers, to_warden } = self.delayed.take_due(clock::now());
         for statement in to_warden {
             self.submit_to_warden(Submission::Statement((&statement).into()));
@@ -253,11 +260,12 @@ impl<C: StatementCodec> EventLoop<C> {
                 debug!(peer = %from, %author, seq, "a peer names a different statement; fetching it");
                 let session_key = session_key.0.to_vec();
                 let request = v1::FetchRequest { session_key, seq, persona: author.to_string() };
-                tokio::spawn(peers::fetch(Arc::clone(&self.context), from, request));
+                tokio::spawn(peers::fetch_statement(Arc::clone(&self.context), from, request));
             }
             AgentEffect::Observe { subject, challenge } => {
-                let asked = self.observers.get(&subject).map(|observer| observer.try_send(challenge));
-                if !matches!(asked, Some(Ok(()))) {
+                let observer = self.observer_challenges.get(&subject);
+                let is_queued = observer.is_some_and(|observer| observer.try_send(challenge).is_ok());
+                if !is_queued {
                     debug!(%subject, "cannot recheck the subject now");
                 }
             }
@@ -317,9 +325,9 @@ impl<C: StatementCodec> EventLoop<C> {
         self.gauges_updated_at = now;
         self.lateness.publish(now, self.machine.is_slow());
 
-        let (health, alive) = self.machine.health_and_last_seen();
-        self.context.metrics.set_overload_score(health);
-        for (persona, at) in alive {
+        let (overload_score, last_seen) = self.machine.health_and_last_seen();
+        self.context.metrics.set_overload_score(overload_score);
+        for (persona, at) in last_seen {
             if self.last_heartbeats.insert(persona.clone(), at) != Some(at) {
                 self.context.metrics.record_peer_heartbeat(persona);
             }

@@ -9,8 +9,9 @@ use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, tracked_persona_marker};
 
+/// A file which records that a persona has had a good tick, or that a probe has passed.
 #[derive(Clone, Debug)]
-pub(crate) struct FirstSuccess {
+pub(crate) struct FirstSuccessRecord {
     file: PathBuf,
     content: String,
     /// What the record says, for the log.
@@ -18,12 +19,13 @@ pub(crate) struct FirstSuccess {
     saved: Arc<Once>,
 }
 
-impl FirstSuccess {
+impl FirstSuccessRecord {
     /// The record of the first good tick of `persona`. `None` unless it is known to have had none yet.
     pub(crate) fn for_new_persona(paths: &Paths, agent: &PersonaId, persona: &PersonaId) -> Option<Self> {
         let file = paths.state().join(format!("agent-{agent}/worked-{persona}"));
-        let is_awaited = tracked_persona_marker(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
-        is_awaited.then(|| Self::new(file, String::new(), "the persona has worked"))
+        let has_never_worked =
+            tracked_persona_marker(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
+        has_never_worked.then(|| Self::new(file, String::new(), "the persona has worked"))
     }
 
     /// The record of the first time that `probe` passes. It holds a digest of the probe and its unit, so an edited

@@ -32,7 +32,7 @@ pub(super) struct AgentInspector {
     pub(super) me: PersonaId,
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
-    pub(super) isolation: bool,
+    pub(super) has_isolated_users: bool,
     pub(super) sender: EventSender,
     pub(super) probe_results: super::probes::ProbeResults,
 }
@@ -52,28 +52,29 @@ impl AgentInspector {
     pub(super) async fn quorum_view(&self, subject: Option<&SubjectName>) -> Result<v1::QuorumView, Status> {
         let view = self.sender.ask(LoopMessage::View).await?;
         let now = clock::now();
-        let Self { roster, policy, isolation, .. } = self;
-        let background = ViewContext { roster, policy, isolation: *isolation, disk_trouble: false, now };
-        let mut shown = inspect::quorum_view(&self.to_warden_view(&view, now), background, subject, |_| None);
+        let Self { roster, policy, has_isolated_users: isolation, .. } = self;
+        let context = ViewContext { roster, policy, is_isolated: *isolation, has_disk_trouble: false, now };
+        let mut quorum = inspect::quorum_view(&self.to_warden_view(&view, now), context, subject, |_| None);
 
-        shown.verified = false;
-        shown.notes.insert(0, "votes and receipts are not shown: only the warden has them".to_owned());
+        quorum.verified = false;
+        quorum.notes.insert(0, "votes and receipts are not shown: only the warden has them".to_owned());
         if let Some(reason) = view.abstains {
-            shown.notes.insert(1, format!("the agent of {} is not voting: {}", self.me, reason.replace('_', " ")));
+            quorum.notes.insert(1, format!("the agent of {} is not voting: {}", self.me, reason.replace('_', " ")));
         }
-        Ok(shown)
+        Ok(quorum)
     }
 
     /// Converts the agent's view to the warden's type, so that the same code can format both.
     fn to_warden_view(&self, view: &AgentView, now: Timestamp) -> WardenView {
         let personas: Vec<_> =
             self.roster.members().map(|member| self.persona_status(&member.persona, view, now)).collect();
-        let vendors: BTreeSet<_> = personas.iter().filter(|p| p.live && !p.quarantined).map(|p| &p.vendor).collect();
-        let newest = view.episodes.iter().map(|episode| episode.id.instance()).max();
+        let live_vendors: BTreeSet<_> =
+            personas.iter().filter(|p| p.live && !p.quarantined).map(|p| &p.vendor).collect();
+        let newest_instance = view.episodes.iter().map(|episode| episode.id.instance()).max();
         WardenView {
-            instance: newest.unwrap_or_default(),
+            instance: newest_instance.unwrap_or_default(),
             subjects: self.policy.subjects.keys().map(|name| self.subject_status(name, view, &personas, now)).collect(),
-            vendors_live: vendors.len(),
+            vendors_live: live_vendors.len(),
             holds: Vec::new(),
             journal_damage: None,
             frozen_until: None,
@@ -81,6 +82,8 @@ impl AgentInspector {
         }
     }
 
+    /// The status of the agent of `persona`, as this agent sees it. This agent is live while it has a session with the
+    /// warden. A peer must also have sent a recent heartbeat.
     fn persona_status(&self, persona: &PersonaId, view: &AgentView, now: Timestamp) -> PersonaStatus {
         let member = self.roster.member(persona).expect("the roster's own member");
         let mut status = PersonaStatus {
@@ -95,10 +98,11 @@ impl AgentInspector {
         };
         if *persona != self.me {
             let peer = view.peers.iter().find(|peer| peer.persona == *persona);
-            let fresh = |at: &Timestamp| now.saturating_since(*at) <= self.policy.timing.heartbeat * LIVE_HEARTBEATS;
+            let is_recent =
+                |at: &Timestamp| now.saturating_since(*at) <= self.policy.timing.heartbeat * LIVE_HEARTBEATS;
             status.session = peer.and_then(|peer| peer.session);
             status.heartbeat_at = peer.and_then(|peer| peer.heartbeat_at);
-            status.live = status.session.is_some() && status.heartbeat_at.as_ref().is_some_and(fresh);
+            status.live = status.session.is_some() && status.heartbeat_at.as_ref().is_some_and(is_recent);
             status.quarantined = peer.is_some_and(|peer| peer.guilty);
             status.health = peer.map_or(0, |peer| peer.health);
             status.policy_matches = peer.and_then(|peer| peer.policy_matches);
@@ -106,6 +110,8 @@ impl AgentInspector {
         status
     }
 
+    /// The status of `subject`, from the verdicts that this agent knows and the episode that the warden last published.
+    /// Its `margin` is the number of vendors that can vote on the subject, minus the quorum size.
     fn subject_status(
         &self,
         subject: &SubjectName,
@@ -115,21 +121,21 @@ impl AgentInspector {
     ) -> SubjectStatus {
         let episode = view.episodes.iter().find(|episode| episode.subject == *subject);
 
-        let own = view.attestations.iter().map(|attestation| (&self.me, attestation));
-        let others = view.peers.iter().flat_map(|AgentPeer { persona, attestations, .. }| {
+        let own_verdicts = view.attestations.iter().map(|attestation| (&self.me, attestation));
+        let peer_verdicts = view.peers.iter().flat_map(|AgentPeer { persona, attestations, .. }| {
             attestations.iter().map(move |attestation| (persona, attestation))
         });
-        let mut verdicts: Vec<_> = own
-            .chain(others)
+        let mut verdicts: Vec<_> = own_verdicts
+            .chain(peer_verdicts)
             .filter(|(_, attestation)| attestation.subject == *subject)
             .map(|(persona, attestation)| (persona.clone(), attestation.clone()))
             .collect();
         verdicts.sort_by(|(a, _), (b, _)| a.cmp(b));
 
-        let excluded = self.policy.subject(subject).and_then(|policy| policy.excluded_vendor());
-        let voters: BTreeSet<_> = personas
+        let excluded_vendor = self.policy.subject(subject).and_then(|policy| policy.excluded_vendor());
+        let voting_vendors: BTreeSet<_> = personas
             .iter()
-            .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != excluded)
+            .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != excluded_vendor)
             .map(|p| &p.vendor)
             .collect();
         let own_verdict = view.attestations.iter().find(|attestation| attestation.subject == *subject);
@@ -152,7 +158,7 @@ impl AgentInspector {
             votes: Vec::new(),
             budget: episode.map_or(0, |episode| episode.budget),
             deadline: None,
-            margin: i32::try_from(voters.len()).unwrap_or(i32::MAX)
+            margin: i32::try_from(voting_vendors.len()).unwrap_or(i32::MAX)
                 - i32::try_from(self.roster.q()).unwrap_or(i32::MAX),
             since: now,
         }
@@ -172,22 +178,22 @@ impl InspectService for AgentInspector {
 
     async fn watch(&self, request: Request<v1::QuorumRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let subject = self.resolve_subject(request.get_ref().subject.as_deref())?;
-        let (views, shown) = mpsc::channel(1);
+        let (sender, receiver) = mpsc::channel(1);
         let inspector = self.clone();
         tokio::spawn(async move {
-            let showing = async {
-                while views.send(inspector.quorum_view(subject.as_ref()).await).await.is_ok() {
+            let send_views = async {
+                while sender.send(inspector.quorum_view(subject.as_ref()).await).await.is_ok() {
                     tokio::time::sleep(WATCH_EVERY).await;
                 }
             };
             // Stop waiting for a view when the client disconnects.
             tokio::select! {
                 biased;
-                () = views.closed() => {}
-                () = showing => {}
+                () = sender.closed() => {}
+                () = send_views => {}
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(shown))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
@@ -199,7 +205,7 @@ impl InspectService for AgentInspector {
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
         let subject = self.resolve_subject(Some(&request.get_ref().about))?;
         let mut view = self.quorum_view(subject.as_ref()).await?;
-        let probed = subject.as_ref().map(|subject| self.probe_results.explain_views(subject, &self.me));
+        let probed = subject.as_ref().map(|subject| self.probe_results.views_for_explain(subject, &self.me));
         Ok(Response::new(v1::Explanation {
             looks: probed.unwrap_or_default(),
             subject: view.subjects.pop(),

@@ -38,7 +38,7 @@ impl sampler::SamplerHost for SamplerLink {
     async fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) {
         let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge };
         // Ignore a send error. It means that the event loop has exited, which also stops the sampler.
-        let _ = self.sender.send(LoopMessage::Input(input)).await;
+        let _ = self.sender.send_local(LoopMessage::Input(input)).await;
     }
 
     fn show(&self, at: Timestamp, observation: Observation) {
@@ -46,7 +46,7 @@ impl sampler::SamplerHost for SamplerLink {
     }
 
     fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {
-        let diagnosis = SampleDiagnosis { run, rule: rule.map(str::to_owned), has_failed };
+        let diagnosis = SampleDiagnosis { incarnation: run, rule: rule.map(str::to_owned), has_failed };
         self.results.lock_diagnoses().insert(self.subject.clone(), diagnosis);
     }
 

@@ -21,8 +21,8 @@ pub(super) struct LatenessReporter {
 }
 
 impl LatenessReporter {
-    pub(super) fn new(file: PathBuf) -> Self {
-        Self { file, delays: Vec::new(), published_at: None, writing: None }
+    pub(super) fn new(report_file: PathBuf) -> Self {
+        Self { file: report_file, delays: Vec::new(), published_at: None, writing: None }
     }
 
     /// Records how late a timer fired, if the delay exceeds `SelfHealth::LATE`.

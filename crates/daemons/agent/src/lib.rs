@@ -103,6 +103,7 @@ pub enum AgentError {
     Ended(&'static str),
 }
 
+/// Everything that [`run`] needs to start an agent.
 #[derive(Debug)]
 pub struct AgentStartup<B> {
     /// The persona that this agent belongs to.
@@ -140,8 +141,8 @@ pub async fn run<B: Backend>(
         units: known_units,
         sender: sender.clone(),
         metrics: AgentMetrics::new(&settings.policy, &personas, settings.isolation),
-        fetches: peers::FetchLimits::for_peers(&personas),
-        admissions: std::sync::Mutex::default(),
+        fetch_limits: peers::FetchLimits::for_peers(&personas),
+        rate_limits: std::sync::Mutex::default(),
     });
     let ballot_key = (!settings.runbooks.is_empty()).then(|| SigningKey::from_seed(&key.seed()));
     let machine = build_state_machine(&settings, &context, key)?;
@@ -156,7 +157,7 @@ pub async fn run<B: Backend>(
     }
     node_watch::start(&settings, &persona, &mut tasks);
     tasks.spawn(units::forward_unit_states(backend, units, sender));
-    let end_when_outdated = follow_warden(&context, &mut tasks);
+    let end_when_outdated = spawn_warden_tasks(&context, &mut tasks);
     for peer in personas.iter().filter(|peer| context.should_dial(peer)) {
         tasks.spawn(Arc::clone(&context).keep_connected(peer.clone()));
     }
@@ -189,6 +190,7 @@ pub async fn run<B: Backend>(
     ended
 }
 
+/// Creates the protocol core with a new session key, and tells it which subjects have a probe.
 fn build_state_machine(settings: &Settings, agent: &AgentContext, key: SigningKey) -> Result<Agent<Proto>, AgentError> {
     let mut machine = Agent::new(AgentConfig {
         persona: agent.me.clone(),
@@ -230,17 +232,18 @@ fn runbook_voter(
         evidence_settings: settings.diagnosis.is_some().then(|| Arc::new(settings.clone())),
     };
     RunbookVoter {
-        node,
+        context: node,
         persona: agent.me.clone(),
         vendor: vendor.clone(),
         key,
-        boards: observers.boards.clone(),
+        warning_boards: observers.boards.clone(),
         observer,
     }
 }
 
-/// Connects to the warden. The returned tasks end when this agent's roster or configuration is outdated.
-fn follow_warden(agent: &AgentContext, tasks: &mut JoinSet<()>) -> [task::Id; 2] {
+/// Spawns the task that stays connected to the warden, and the one that checks the configuration. Returns their ids.
+/// They end when this agent's roster or configuration is outdated.
+fn spawn_warden_tasks(agent: &AgentContext, tasks: &mut JoinSet<()>) -> [task::Id; 2] {
     let file = agent.paths.roster();
     let digest = agent.roster.digest();
     let is_outdated = move || config::roster::load(&file, &Proto).is_ok_and(|signed| signed.digest() != digest);

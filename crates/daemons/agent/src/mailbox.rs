@@ -3,7 +3,7 @@
 //! In order of priority: the warden's challenges; local observations and the warden's messages; changes of peer
 //! connections; messages from peers. Only this process and the warden can fill the first two queues.
 
-use super::connections::{self, ChangeReceiver, ChangeSender, ConnectionChanges, EventLoopGone};
+use super::connections::{self, ConnectionChangeReceiver, ConnectionChangeSender, ConnectionChanges, EventLoopGone};
 use super::outbox::WardenConnection;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -25,7 +25,7 @@ const LOCAL_CAPACITY: usize = 256;
 const VOTE_CAPACITY: usize = 128;
 
 /// Queue capacity for peers' messages other than votes.
-const OTHER_CAPACITY: usize = 128;
+const NON_VOTE_CAPACITY: usize = 128;
 
 #[derive(Debug)]
 pub(super) enum LoopMessage {
@@ -50,14 +50,14 @@ pub(super) enum LoopMessage {
 #[derive(Debug)]
 pub(super) struct ReplySender<T> {
     answer: oneshot::Sender<T>,
-    _visit: QueryPermit,
+    _permit: QueryPermit,
 }
 
 impl<T> ReplySender<T> {
     /// Computes and sends the reply, unless the caller has disconnected.
-    pub(super) fn send(self, answer: impl FnOnce() -> T) {
+    pub(super) fn send(self, compute_answer: impl FnOnce() -> T) {
         if !self.answer.is_closed() {
-            let _ = self.answer.send(answer());
+            let _ = self.answer.send(compute_answer());
         }
     }
 }
@@ -66,16 +66,16 @@ impl<T> ReplySender<T> {
 pub(super) struct EventSender {
     challenges: mpsc::Sender<LoopMessage>,
     local: mpsc::Sender<LoopMessage>,
-    pub(super) peer_changes: ChangeSender,
+    pub(super) peer_changes: ConnectionChangeSender,
     peers: InboxSender<LoopMessage>,
-    visitors: QueryLimiter,
+    query_limiter: QueryLimiter,
 }
 
 #[derive(Debug)]
 pub(super) struct EventReceiver {
     challenges: mpsc::Receiver<LoopMessage>,
     local: mpsc::Receiver<LoopMessage>,
-    peer_changes: ChangeReceiver,
+    peer_changes: ConnectionChangeReceiver,
     peers: Inbox<LoopMessage>,
 }
 
@@ -83,14 +83,14 @@ pub(super) fn event_channel() -> (EventSender, EventReceiver) {
     let (challenge_sender, challenges) = mpsc::channel(CHALLENGE_CAPACITY);
     let (local_sender, local) = mpsc::channel(LOCAL_CAPACITY);
     let (change_sender, peer_changes) = connections::change_channel();
-    let (peer_sender, peers) = inbox_channel(VOTE_CAPACITY, OTHER_CAPACITY);
+    let (peer_sender, peers) = inbox_channel(VOTE_CAPACITY, NON_VOTE_CAPACITY);
 
     let sender = EventSender {
         challenges: challenge_sender,
         local: local_sender,
         peer_changes: change_sender,
         peers: peer_sender,
-        visitors: QueryLimiter::default(),
+        query_limiter: QueryLimiter::default(),
     };
     (sender, EventReceiver { challenges, local, peer_changes, peers })
 }
@@ -120,22 +120,22 @@ impl EventSender {
     }
 
     /// Queues a local observation or a message from the warden. These are never dropped and have priority over peers.
-    pub(super) async fn send(&self, message: LoopMessage) -> Result<(), EventLoopGone> {
+    pub(super) async fn send_local(&self, message: LoopMessage) -> Result<(), EventLoopGone> {
         self.local.send(message).await.map_err(|_| EventLoopGone)
     }
 
     /// Queues a message from a peer or client, or refuses it if the queue is full.
-    pub(super) fn offer(&self, lane: InboxLane, message: LoopMessage) -> Result<(), InboxError> {
+    pub(super) fn try_send(&self, lane: InboxLane, message: LoopMessage) -> Result<(), InboxError> {
         self.peers.offer(lane, message)
     }
 
     /// Queues a client's request for the event loop and waits for the reply. Only a limited number may be queued at
     /// once, so that they cannot crowd out messages from other agents.
-    pub(super) async fn ask<T>(&self, question: impl FnOnce(ReplySender<T>) -> LoopMessage) -> Result<T, Status> {
-        let visit = self.visitors.enter().await;
+    pub(super) async fn ask<T>(&self, build_message: impl FnOnce(ReplySender<T>) -> LoopMessage) -> Result<T, Status> {
+        let permit = self.query_limiter.enter().await;
         let (answer, answered) = oneshot::channel();
-        let asked = self.offer(InboxLane::Other, question(ReplySender { answer, _visit: visit }));
-        asked.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
+        let queued = self.try_send(InboxLane::Other, build_message(ReplySender { answer, _permit: permit }));
+        queued.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
         answered.await.map_err(|_| Status::unavailable(EventLoopGone.to_string()))
     }
 }
@@ -168,10 +168,10 @@ mod tests {
     async fn a_challenge_is_dequeued_before_all_other_messages() {
         let (sender, mut receiver) = event_channel();
         let lost = || LoopMessage::Input(AgentInput::WardenLost);
-        while sender.offer(InboxLane::Vote, lost()).is_ok() {}
-        while sender.offer(InboxLane::Other, lost()).is_ok() {}
+        while sender.try_send(InboxLane::Vote, lost()).is_ok() {}
+        while sender.try_send(InboxLane::Other, lost()).is_ok() {}
         for _ in 0..LOCAL_CAPACITY {
-            sender.send(LoopMessage::WardenDown).await.unwrap();
+            sender.send_local(LoopMessage::WardenDown).await.unwrap();
         }
         let (replies, _reader) = mpsc::channel(1);
         sender.send_challenge(Nonce([1; 16]), replies).await.unwrap();

@@ -12,16 +12,16 @@ use zeta_bft_k3s::advice::conditions::PROBLEM_CONDITIONS;
 use zeta_bft_k3s::advice::pods::{PodFault, PodReport};
 use zeta_bft_k3s::probes::node;
 use zeta_bft_k3s::probes::sample::check::HealthCheck;
-use zeta_bft_k3s::settings::discovery::eviction::usage::DiskResource;
-use zeta_bft_net::exposition::{Exposition, expose};
+use zeta_bft_k3s::settings::discovery::eviction::usage::EvictionResource;
+use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::grpc::tls::{HandshakeOutcome, TlsMaterial};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, FloatGauge, new_registry, register, unix_seconds};
 use zeta_bft_published::warnings::WarningBoard;
 
-/// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one would
-/// break the public API.
-const CONTAINERD: &str = "containerd";
+/// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one
+/// would break the public API.
+const CONTAINERD_CHECK_LABEL: &str = "containerd";
 
 /// An agent's metrics. Clones share the values.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct AgentMetrics {
     exposition: Exposition,
     committee: CommitteeMetrics,
     peer_progress: FixedFamily<FloatGauge, 1>,
-    self_health: Gauge,
+    overload_score: Gauge,
     k3s_probe: FixedFamily<Gauge, 2>,
     k3s_workloads: FixedFamily<Gauge, 2>,
     k3s_pods: FixedFamily<Gauge, 1>,
@@ -37,60 +37,78 @@ pub struct AgentMetrics {
     k3s_condition: FixedFamily<Gauge, 2>,
     k3s_headroom: FixedFamily<FloatGauge, 2>,
     tls_handshakes: FixedFamily<Counter, 1>,
-    tls_end: FixedFamily<FloatGauge, 1>,
+    certificate_expiry: FixedFamily<FloatGauge, 1>,
 }
 
 impl AgentMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        let mut r = new_registry();
-        let meanings = MetricHelpTexts {
+        let mut registry = new_registry();
+        let help_texts = MetricHelpTexts {
             subject_state: "1 for the subject's repair state as last published by the warden, 0 for all others",
             verdict: "1 for this agent's own verdict on the subject, 0 for all others",
             votes: "Votes signed",
         };
-        let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
+        let committee = CommitteeMetrics::new(&mut registry, policy, personas, isolation, &help_texts);
         for subject in policy.subjects.keys() {
             committee.verdict.set([subject.as_str(), Verdict::Unknown.as_str()], 1);
         }
 
         let help = "Unix time at which the persona's last successful tick ended, as seen by this agent";
-        let peer_progress =
-            FixedFamily::with_label(&mut r, "zeta_bft_peer_last_progress_timestamp_seconds", help, "persona", personas);
+        let peer_progress = FixedFamily::with_label(
+            &mut registry,
+            "zeta_bft_peer_last_progress_timestamp_seconds",
+            help,
+            "persona",
+            personas,
+        );
         let help = "This agent's overload score: 0 is healthy, and each point lengthens its timeouts";
-        let self_health = register(&mut r, "zeta_bft_self_health_score", help, Gauge::default());
+        let self_health = register(&mut registry, "zeta_bft_self_health_score", help, Gauge::default());
 
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
-        let checks: Vec<_> = HealthCheck::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
-        let k3s_probe = FixedFamily::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
+        let checks: Vec<_> =
+            HealthCheck::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD_CHECK_LABEL]).collect();
+        let k3s_probe = FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
         let k3s_warnings =
-            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
+            FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = PROBLEM_CONDITIONS.map(|(kind, _)| kind);
-        let k3s_condition =
-            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
+        let k3s_condition = FixedFamily::per_subject(
+            &mut registry,
+            "zeta_bft_k3s_node_condition",
+            help,
+            &k3s,
+            "condition",
+            &conditions,
+        );
 
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
         let k3s_headroom = FixedFamily::per_subject(
-            &mut r,
+            &mut registry,
             "zeta_bft_k3s_eviction_headroom_ratio",
             help,
             &k3s,
             "resource",
-            DiskResource::ALL,
+            EvictionResource::ALL,
         );
 
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
-        let k3s_workloads =
-            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", PodFault::ALL);
+        let k3s_workloads = FixedFamily::per_subject(
+            &mut registry,
+            "zeta_bft_k3s_failing_workloads",
+            help,
+            &k3s,
+            "fault",
+            PodFault::ALL,
+        );
         let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
         let k3s_pods: FixedFamily<Gauge, 1> =
-            FixedFamily::with_label(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
+            FixedFamily::with_label(&mut registry, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
 
         for name in k3s {
             PodFault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
@@ -98,27 +116,27 @@ impl AgentMetrics {
             checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
             PageCause::WARNINGS.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
-            DiskResource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
+            EvictionResource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
         }
 
         let help = "Incoming TLS handshakes, by outcome";
         let outcomes = HandshakeOutcome::ALL.iter().map(|outcome| [outcome.as_str()]);
-        let tls_handshakes = FixedFamily::new(&mut r, "zeta_bft_tls_handshakes", help, ["result"], outcomes);
+        let tls_handshakes = FixedFamily::new(&mut registry, "zeta_bft_tls_handshakes", help, ["result"], outcomes);
         let help = "Unix time at which this agent's TLS certificate or the CA certificate expires; 0 if there is no usable \
              certificate";
         let tls_end = FixedFamily::with_label(
-            &mut r,
+            &mut registry,
             "zeta_bft_tls_certificate_end_timestamp_seconds",
             help,
             "certificate",
             &["own", "ca"],
         );
-        let exposition = expose(r);
+        let exposition = into_exposition(registry);
         Self {
             exposition,
             committee,
             peer_progress,
-            self_health,
+            overload_score: self_health,
             k3s_probe,
             k3s_workloads,
             k3s_pods,
@@ -126,7 +144,7 @@ impl AgentMetrics {
             k3s_condition,
             k3s_headroom,
             tls_handshakes,
-            tls_end,
+            certificate_expiry: tls_end,
         }
     }
 
@@ -165,7 +183,7 @@ impl AgentMetrics {
         self.peer_progress.set_float([persona.as_str()], unix_seconds(at));
     }
 
-    /// Records the probe results of a k3s sample.
+    /// Records a k3s sample's probe results, node conditions and lowest disk headroom. An unknown value is -1.
     pub fn record_k3s_sample(&self, subject: &SubjectName, sample: &Sample) {
         for check in HealthCheck::ALL {
             let value = sample.passes(*check).map_or(-1, i64::from);
@@ -173,7 +191,7 @@ impl AgentMetrics {
         }
 
         let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
-        self.k3s_probe.set([subject.as_str(), CONTAINERD], containerd.map_or(-1, i64::from));
+        self.k3s_probe.set([subject.as_str(), CONTAINERD_CHECK_LABEL], containerd.map_or(-1, i64::from));
 
         for (kind, _) in PROBLEM_CONDITIONS {
             let status =
@@ -181,13 +199,14 @@ impl AgentMetrics {
             self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
         }
 
-        for &resource in DiskResource::ALL {
+        for &resource in EvictionResource::ALL {
             let levels = sample.levels.iter().flatten().filter(|level| level.usage.resource == resource);
             let lowest = levels.map(|level| level.usage.headroom_ratio()).reduce(f64::min);
             self.k3s_headroom.set_float([subject.as_str(), resource.as_str()], lowest.unwrap_or(-1.0));
         }
     }
 
+    /// Records how many warnings `board` has of each cause, or -1 if that is unknown.
     pub(crate) fn record_k3s_warnings(&self, subject: &SubjectName, board: &WarningBoard) {
         for &cause in PageCause::WARNINGS {
             let count = board.count(cause).and_then(|count| count.try_into().ok());
@@ -195,14 +214,15 @@ impl AgentMetrics {
         }
     }
 
+    /// Records the number of failing workloads for each fault, and the number of watched pods. An unknown count is -1.
     pub(crate) fn record_pod_report(&self, subject: &SubjectName, report: Option<&PodReport>) {
-        let value = |count: Option<usize>| count.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
+        let to_gauge_value = |count: Option<usize>| count.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
         for &fault in PodFault::ALL {
-            let count = report.and_then(|report| report.count_workloads(fault));
-            self.k3s_workloads.set([subject.as_str(), fault.as_str()], value(count));
+            let count = report.and_then(|report| report.count_failing_workloads(fault));
+            self.k3s_workloads.set([subject.as_str(), fault.as_str()], to_gauge_value(count));
         }
-        let complete = report.filter(|report| report.is_complete);
-        self.k3s_pods.set([subject.as_str()], value(complete.map(|report| report.watched)));
+        let complete_report = report.filter(|report| report.is_complete);
+        self.k3s_pods.set([subject.as_str()], to_gauge_value(complete_report.map(|report| report.watched_pod_count)));
     }
 
     pub fn count_tls_handshake(&self, outcome: HandshakeOutcome) {
@@ -214,12 +234,12 @@ impl AgentMetrics {
         let own_end = material.map_or(0, |material| material.own_end());
         let ca_end = material.map_or(0, |material| material.ca_end());
         for (certificate, end) in [("own", own_end), ("ca", ca_end)] {
-            self.tls_end.set_float([certificate], std::time::Duration::from_secs(end).as_secs_f64());
+            self.certificate_expiry.set_float([certificate], std::time::Duration::from_secs(end).as_secs_f64());
         }
     }
 
     /// Records this agent's overload score.
     pub fn set_overload_score(&self, score: u32) {
-        self.self_health.set(score.into());
+        self.overload_score.set(score.into());
     }
 }

@@ -1,6 +1,6 @@
 //! Starts the tasks that observe the subjects: k3s, the wrappers and the units' probes.
 
-use crate::first_success::FirstSuccess;
+use crate::first_success::FirstSuccessRecord;
 use crate::pace::PingPace;
 use crate::peers::AgentContext;
 use crate::ping_schedule::PingSchedule;
@@ -56,6 +56,7 @@ impl Observers {
         receiver
     }
 
+    /// Spawns a sampler and a pod watcher for each k3s subject.
     fn watch_k3s(
         &mut self,
         settings: &Settings,
@@ -69,13 +70,21 @@ impl Observers {
             let is_under_systemd = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
             let collector = is_under_systemd.then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = if is_under_systemd { clock::boot_id().ok() } else { None };
-            let record =
+            let stability_record =
                 boot.map(|boot| StabilityRecord::open(StabilityRecord::path(paths, &agent.me, subject), paths, boot));
             let wait = paging_delay(&settings.policy.timing);
-            let restart = restart_trial::TrialRestartPolicy { wait, has_fleet: settings.fleet.is_some() };
-            let sampler = K3sSampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
+            let restart_policy =
+                restart_trial::TrialRestartPolicy { unknown_fault_wait: wait, has_fleet: settings.fleet.is_some() };
+            let sampler = K3sSampler::new(
+                subject.clone(),
+                configured.exit_zero,
+                config,
+                collector,
+                stability_record,
+                restart_policy,
+            )?;
 
-            let board = WarningBoard::new(paths, &agent.me, subject);
+            let board = WarningBoard::for_subject(paths, &agent.me, subject);
             self.boards.insert(subject.clone(), board.clone());
 
             let (reports, pods) = watch::channel(None);
@@ -96,6 +105,7 @@ impl Observers {
         Ok(())
     }
 
+    /// Spawns an observer for each wrapper, and the schedule that tells them when to ping.
     fn watch_wrappers(&mut self, agent: &Arc<AgentContext>, idle_round: Duration, tasks: &mut JoinSet<()>) {
         let mut schedule = PingSchedule::new(agent.policy.timing.ping, idle_round, self.pace.clone());
 
@@ -106,7 +116,7 @@ impl Observers {
             let wrapper = wrappers::WrapperObserver {
                 subject: subject.clone(),
                 persona: watched.clone(),
-                first_tick: FirstSuccess::for_new_persona(&agent.paths, &agent.me, watched),
+                first_tick: FirstSuccessRecord::for_new_persona(&agent.paths, &agent.me, watched),
                 pings: schedule.add_wrapper(subject, &socket),
                 socket,
                 tick_log: self.tick_log.clone(),
@@ -119,18 +129,19 @@ impl Observers {
         tasks.spawn(schedule.run());
     }
 
+    /// Spawns a prober for each unit that has a probe, and the task that warns about probes that cannot run.
     fn watch_probes(&mut self, settings: &Settings, agent: &AgentContext, tasks: &mut JoinSet<()>) {
         for (subject, probe) in settings.probes.clone() {
             let challenges = self.open_challenge_channel(&subject);
             let policy = &settings.policy.subjects[&subject];
             let prober = Prober {
-                first_pass: FirstSuccess::for_probe(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
+                first_pass: FirstSuccessRecord::for_probe(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,
-                root_owned: ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd,
+                requires_root_owned_program: ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd,
                 unit: policy.unit.clone(),
-                patience: probes::RestartTolerance::new(policy.written, &settings.policy.timing),
+                restart_tolerance: probes::RestartTolerance::new(policy.written_keys, &settings.policy.timing),
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));

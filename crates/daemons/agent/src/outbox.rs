@@ -17,7 +17,7 @@ const SEND_QUEUE_CAPACITY: usize = 128;
 #[derive(Debug)]
 pub(super) struct PeerConnection {
     outgoing: mpsc::Sender<v1::PeerMessage>,
-    _hold: oneshot::Sender<()>,
+    _close_on_drop: oneshot::Sender<()>,
 }
 
 /// The transport's side of a [`PeerConnection`]: the messages to send, and a channel that closes when the connection is
@@ -31,8 +31,8 @@ impl PeerConnection {
     /// Creates both ends of a connection. A `Hello` from `me` is queued as its first message.
     pub(super) fn with_greeting(me: &PersonaId) -> (Self, PeerConnectionEnds) {
         let (outgoing, incoming) = mpsc::channel(SEND_QUEUE_CAPACITY);
-        let (hold, dropped) = oneshot::channel();
-        let connection = Self { outgoing, _hold: hold };
+        let (close_on_drop, dropped) = oneshot::channel();
+        let connection = Self { outgoing, _close_on_drop: close_on_drop };
         connection.enqueue(Kind::Hello(v1::Hello { persona: me.as_str().to_owned() }));
         (connection, PeerConnectionEnds { outgoing: ReceiverStream::new(incoming), dropped })
     }
@@ -55,13 +55,13 @@ impl PeerConnection {
 /// The event loop's handle on the connection to the warden.
 #[derive(Clone, Debug)]
 pub(super) struct WardenConnection {
-    pub(super) requests: mpsc::Sender<Envelope>,
+    pub(super) session_requests: mpsc::Sender<Envelope>,
     pub(super) submissions: mpsc::Sender<v1::SubmitRequest>,
 }
 
 impl WardenConnection {
     pub(super) fn request_session(&self, request: Envelope) {
-        if self.requests.try_send(request).is_err() {
+        if self.session_requests.try_send(request).is_err() {
             warn!("session request dropped: another is in progress");
         }
     }

@@ -39,7 +39,8 @@ impl PingPace {
         self.lock_state().is_slow = is_slow;
     }
 
-    pub(super) fn set_verdict(&self, verdict: &Attestation) {
+    /// Marks the verdict's subject as known to be down if it is crashed, hung or stopped, and unmarks it otherwise.
+    pub(super) fn record_verdict(&self, verdict: &Attestation) {
         if matches!(verdict.class, Some(FaultClass::Crash | FaultClass::Hang | FaultClass::Operator)) {
             self.lock_state().known_down.insert(verdict.subject.clone());
         } else {

@@ -30,7 +30,7 @@ use zeta_bft_core::protocol::types::{PersonaId, PublicKey, SubjectName};
 use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::{JitteredBackoff, UnixConnectError, UnixConnection, connect_quietly};
+use zeta_bft_net::grpc::client::{JitteredBackoff, UnixConnectError, UnixConnection, connect_with_rare_pings};
 use zeta_bft_net::grpc::limits::InboxLane;
 use zeta_bft_net::grpc::tls::{self, ExpectedServer, KeyHolder};
 use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess, server};
@@ -40,7 +40,7 @@ use zeta_bft_net::v1::peer_service_client::PeerServiceClient;
 use zeta_bft_net::v1::peer_service_server::{PeerService, PeerServiceServer};
 
 /// How long to wait for a peer's `Hello` message, or for its response to a request.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent requests to one peer for missing statements. Each request opens a connection, and a
 /// malicious peer could trigger many by advertising forged statements.
 const MAX_FETCHES: usize = 2;
@@ -49,7 +49,7 @@ const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 /// How long a stream is left unread after it exceeds its rate limit.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(20);
 /// Delay before refusing a peer that reconnects too fast. It slows the peer down, because each waiting attempt occupies
-/// one of the few streams that a peer may open. It is shorter than the peer's timeout, [`ANSWER_LIMIT`], so that the
+/// one of the few streams that a peer may open. It is shorter than the peer's timeout, [`ANSWER_TIMEOUT`], so that the
 /// peer still receives the error.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
@@ -60,9 +60,9 @@ enum PeerError {
     #[error(transparent)]
     Tcp(#[from] tls::TlsConnectError),
     #[error("the certificate belongs to {holder}, expected the agent of {claimed}")]
-    OtherHolder { claimed: PersonaId, holder: KeyHolder },
+    WrongCertificate { claimed: PersonaId, holder: KeyHolder },
     #[error("process {} (uid {}) is not the agent of {claimed}", peer.pid, peer.uid)]
-    Stranger { claimed: PersonaId, peer: PeerProcess },
+    WrongProcess { claimed: PersonaId, peer: PeerProcess },
     #[error(transparent)]
     Refused(#[from] Status),
     #[error("request timed out")]
@@ -72,7 +72,7 @@ enum PeerError {
     #[error("invalid response: {0}")]
     Invalid(#[from] DecodeError),
     #[error("the peer has no such statement")]
-    NotHeld,
+    NoSuchStatement,
     #[error("the agent is stopping")]
     Stopping,
 }
@@ -102,9 +102,9 @@ pub(super) struct AgentContext {
     pub(super) units: KnownUnits,
     pub(super) sender: EventSender,
     pub(super) metrics: AgentMetrics,
-    pub(super) fetches: FetchLimits,
+    pub(super) fetch_limits: FetchLimits,
     /// Each peer's rate limit. Reconnecting does not reset it.
-    pub(super) admissions: Mutex<BTreeMap<PersonaId, TokenBucket>>,
+    pub(super) rate_limits: Mutex<BTreeMap<PersonaId, TokenBucket>>,
 }
 
 impl AgentContext {
@@ -134,7 +134,7 @@ impl AgentContext {
     async fn dial(&self, peer: &PersonaId) -> Result<(), PeerError> {
         let mut client = self.connect_verified(peer).await?;
         let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::with_greeting(&self.me);
-        let answer = tokio::time::timeout(ANSWER_LIMIT, client.exchange(outgoing));
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.exchange(outgoing));
         let mut incoming = answer.await??.into_inner();
         if read_greeting(&mut incoming).await? != *peer {
             return Err(PeerError::NoGreeting);
@@ -153,37 +153,38 @@ impl AgentContext {
         {
             Box::pin(tcp.identity.connect(address, ExpectedServer::Agent(peer.clone()))).await?.0
         } else {
-            let UnixConnection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
-            self.check_process(peer, process)?;
+            let UnixConnection { channel, peer: process } =
+                connect_with_rare_pings(&self.paths.agent_socket(peer)).await?;
+            self.verify_agent_process(peer, process)?;
             channel
         };
         Ok(PeerServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
     }
 
     /// Checks that the caller really is the agent of the persona `claimed`.
-    fn check_caller(&self, claimed: &PersonaId, caller: &CallerIdentity) -> Result<(), PeerError> {
+    fn verify_claimed_agent(&self, claimed: &PersonaId, caller: &CallerIdentity) -> Result<(), PeerError> {
         match caller {
-            CallerIdentity::Process(process) => self.check_process(claimed, *process),
-            CallerIdentity::Holder(KeyHolder::Agent(persona)) if persona == claimed => Ok(()),
-            CallerIdentity::Holder(holder) => {
-                Err(PeerError::OtherHolder { claimed: claimed.clone(), holder: holder.clone() })
+            CallerIdentity::Process(process) => self.verify_agent_process(claimed, *process),
+            CallerIdentity::Certificate(KeyHolder::Agent(persona)) if persona == claimed => Ok(()),
+            CallerIdentity::Certificate(holder) => {
+                Err(PeerError::WrongCertificate { claimed: claimed.clone(), holder: holder.clone() })
             }
         }
     }
 
     fn is_agent(&self, caller: &CallerIdentity) -> bool {
-        self.roster.members().any(|member| self.check_caller(&member.persona, caller).is_ok())
+        self.roster.members().any(|member| self.verify_claimed_agent(&member.persona, caller).is_ok())
     }
 
     /// Checks that `peer` is the main process of the agent of `claimed`, and runs as its configured user.
-    fn check_process(&self, claimed: &PersonaId, peer: PeerProcess) -> Result<(), PeerError> {
+    fn verify_agent_process(&self, claimed: &PersonaId, peer: PeerProcess) -> Result<(), PeerError> {
         let unit = SubjectName::agent(claimed);
         let is_its_user = |uid: Option<u32>| uid.is_none_or(|uid| uid == peer.uid);
         let has_right_user = self.policy.subject(&unit).is_some_and(|configured| is_its_user(configured.uid));
         if has_right_user && self.units.main_pid(&unit) == Some(peer.pid) {
             return Ok(());
         }
-        Err(PeerError::Stranger { claimed: claimed.clone(), peer })
+        Err(PeerError::WrongProcess { claimed: claimed.clone(), peer })
     }
 
     /// Forwards a peer's messages to the event loop until the connection closes.
@@ -202,7 +203,7 @@ impl AgentContext {
                 message = incoming.message() => message,
             };
             match message {
-                Ok(Some(message)) if self.admit_message(&peer) => self.enqueue(&peer, message),
+                Ok(Some(message)) if self.admit_message(&peer) => self.forward_to_event_loop(&peer, message),
                 Ok(Some(_)) => {
                     self.count_rejection(Rejection::RateLimited, &peer);
                     tokio::time::sleep(RATE_LIMIT_PAUSE).await;
@@ -212,14 +213,14 @@ impl AgentContext {
             }
         };
 
-        self.sender.peer_changes.report_closed(peer, number).map_err(|_| PeerError::Stopping)?;
+        self.sender.peer_changes.report_disconnected(peer, number).map_err(|_| PeerError::Stopping)?;
         result
     }
 
-    fn enqueue(&self, from: &PersonaId, message: v1::PeerMessage) {
-        let taken = mailbox::parse_peer_message(from, message)
-            .and_then(|(lane, message)| self.sender.offer(lane, message).map_err(|refused| refused.rejection()));
-        if let Err(reason) = taken {
+    fn forward_to_event_loop(&self, from: &PersonaId, message: v1::PeerMessage) {
+        let queued = mailbox::parse_peer_message(from, message)
+            .and_then(|(lane, message)| self.sender.try_send(lane, message).map_err(|refused| refused.rejection()));
+        if let Err(reason) = queued {
             self.count_rejection(reason, from);
         }
     }
@@ -227,8 +228,8 @@ impl AgentContext {
     /// Counts one message against the peer's rate limit, and returns whether it is allowed. `peer` must be in the
     /// roster, or the map could grow without limit.
     fn admit_message(&self, peer: &PersonaId) -> bool {
-        let mut admissions = self.admissions.lock().unwrap_or_else(PoisonError::into_inner);
-        admissions.entry(peer.clone()).or_insert_with(TokenBucket::for_statements).admit(clock::now())
+        let mut rate_limits = self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        rate_limits.entry(peer.clone()).or_insert_with(TokenBucket::for_statements).admit(clock::now())
     }
 
     fn count_rejection(&self, reason: Rejection, from: &PersonaId) {
@@ -237,7 +238,7 @@ impl AgentContext {
 }
 
 async fn read_greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<PersonaId, PeerError> {
-    let message = tokio::time::timeout(ANSWER_LIMIT, incoming.message()).await??;
+    let message = tokio::time::timeout(ANSWER_TIMEOUT, incoming.message()).await??;
     match message.and_then(|message| message.message) {
         Some(Kind::Hello(hello)) => PersonaId::new(&hello.persona).map_err(|_| PeerError::NoGreeting),
         _ => Err(PeerError::NoGreeting),
@@ -245,23 +246,23 @@ async fn read_greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<Pers
 }
 
 /// Fetches one statement from a peer and passes it to the protocol core.
-pub(super) async fn fetch(context: Arc<AgentContext>, from: PersonaId, request: v1::FetchRequest) {
+pub(super) async fn fetch_statement(context: Arc<AgentContext>, from: PersonaId, request: v1::FetchRequest) {
     let seq = request.seq;
-    let Some(_under_way) = context.fetches.try_acquire(&from) else {
+    let Some(_permit) = context.fetch_limits.try_acquire(&from) else {
         debug!(peer = %from, seq, "fetch skipped: earlier fetches from this peer are unanswered");
         return;
     };
 
     let fetched = async {
         let mut client = context.connect_verified(&from).await?;
-        let answer = tokio::time::timeout(ANSWER_LIMIT, client.fetch(request)).await??;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.fetch(request)).await??;
         let v1::FetchResponse { session, statement } = answer.into_inner();
-        let (Some(session), Some(statement)) = (session, statement) else { return Err(PeerError::NotHeld) };
+        let (Some(session), Some(statement)) = (session, statement) else { return Err(PeerError::NoSuchStatement) };
         Ok(AgentInput::Fetched { session: session.try_into()?, statement: statement.try_into()? })
     };
     match fetched.await {
         Ok(input) => {
-            if let Err(refused) = context.sender.offer(InboxLane::Other, LoopMessage::Input(input)) {
+            if let Err(refused) = context.sender.try_send(InboxLane::Other, LoopMessage::Input(input)) {
                 context.count_rejection(refused.rejection(), &from);
             }
         }
@@ -278,13 +279,13 @@ enum CallerIdentity {
     /// Peer credentials of the Unix socket.
     Process(PeerProcess),
     /// The holder of the TLS client certificate.
-    Holder(KeyHolder),
+    Certificate(KeyHolder),
 }
 
 impl CallerIdentity {
     fn from_request<T>(request: &Request<T>) -> Result<Self, Status> {
         match tls::calling_key_holder(request) {
-            Some(holder) => Ok(Self::Holder(holder.clone())),
+            Some(holder) => Ok(Self::Certificate(holder.clone())),
             None => server::calling_process(request).map(Self::Process),
         }
     }
@@ -318,7 +319,9 @@ impl PeerService for PeerSocket {
         if claimed >= context.me {
             return Err(Status::failed_precondition(format!("wrong direction: {} connects to {claimed}", context.me)));
         }
-        context.check_caller(&claimed, &caller).map_err(|error| Status::permission_denied(error.to_string()))?;
+        context
+            .verify_claimed_agent(&claimed, &caller)
+            .map_err(|error| Status::permission_denied(error.to_string()))?;
 
         if !context.admit_message(&claimed) {
             context.count_rejection(Rejection::RateLimited, &claimed);

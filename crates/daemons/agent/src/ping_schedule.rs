@@ -17,7 +17,7 @@ use zeta_bft_host::clock;
 use zeta_bft_net::pulse::PulseReader;
 
 /// The ping interval is multiplied by this while this agent's timers keep firing late.
-const SLOW_INTERVALS: u32 = 8;
+const SLOW_INTERVAL_FACTOR: u32 = 8;
 /// The shortest `round`, in ping intervals. A ping costs both ends far more CPU time than a pulse.
 const MIN_ROUND_INTERVALS: u32 = 16;
 
@@ -25,19 +25,19 @@ const MIN_ROUND_INTERVALS: u32 = 16;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastPingResponse {
     pub pid: u32,
-    pub changes: u64,
+    pub tick_state_changes: u64,
 }
 
 /// One wrapper's ping state, shared between the schedule and that wrapper's task.
 #[derive(Debug)]
 pub(super) struct WrapperPings {
-    pub due: Notify,
-    known: Mutex<PingState>,
+    pub ping_due: Notify,
+    state: Mutex<PingState>,
 }
 
 #[derive(Debug)]
 struct PingState {
-    answered: Option<LastPingResponse>,
+    last_response: Option<LastPingResponse>,
     pulse: PulseReader,
     /// The timestamp that the wrapper's pulse file held at the previous check.
     pulse_at: Timestamp,
@@ -45,14 +45,14 @@ struct PingState {
 
 impl WrapperPings {
     /// Records the last ping response, or `None` while a ping is unanswered.
-    pub fn set_last_response(&self, answered: Option<LastPingResponse>) {
-        self.lock_state().answered = answered;
+    pub fn set_last_response(&self, response: Option<LastPingResponse>) {
+        self.lock_state().last_response = response;
     }
 
     pub fn on_disconnect(&self) {
-        let mut known = self.lock_state();
-        known.answered = None;
-        known.pulse.close();
+        let mut state = self.lock_state();
+        state.last_response = None;
+        state.pulse.close();
     }
 
     /// Whether a ping can be skipped: the wrapper's pulse (its liveness file) has advanced since the previous check,
@@ -60,17 +60,17 @@ impl WrapperPings {
     ///
     /// The pulse's age is not checked, because on a slow node the pulse is always late, and extra pings would add to
     /// the load.
-    fn check_pulse(&self) -> bool {
-        let mut known = self.lock_state();
-        let Some(LastPingResponse { pid, changes }) = known.answered else { return false };
-        let Some(pulse) = known.pulse.read(pid) else { return false };
-        let has_advanced = known.pulse_at < pulse.at;
-        known.pulse_at = pulse.at;
+    fn pulse_can_replace_ping(&self) -> bool {
+        let mut state = self.lock_state();
+        let Some(LastPingResponse { pid, tick_state_changes: changes }) = state.last_response else { return false };
+        let Some(pulse) = state.pulse.read(pid) else { return false };
+        let has_advanced = state.pulse_at < pulse.at;
+        state.pulse_at = pulse.at;
         has_advanced && pulse.changes == changes
     }
 
     fn lock_state(&self) -> MutexGuard<'_, PingState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,27 +89,28 @@ impl PingSchedule {
     /// Adds the wrapper that serves `socket`.
     pub fn add_wrapper(&mut self, subject: &SubjectName, socket: &Path) -> Arc<WrapperPings> {
         let known =
-            Mutex::new(PingState { answered: None, pulse: PulseReader::new(socket), pulse_at: Timestamp::ZERO });
-        let pings = Arc::new(WrapperPings { due: Notify::new(), known });
+            Mutex::new(PingState { last_response: None, pulse: PulseReader::new(socket), pulse_at: Timestamp::ZERO });
+        let pings = Arc::new(WrapperPings { ping_due: Notify::new(), state: known });
         self.wrappers.push((subject.clone(), Arc::clone(&pings)));
         pings
     }
 
-    /// Schedules pings until the task is aborted.
+    /// Tells each wrapper's task to ping, once per interval, until the task is aborted. While the agent is idle and on
+    /// time, a wrapper that is known to be down or whose pulse advances is pinged only once per `round`.
     pub async fn run(self) {
         let mut alarm = Alarm::new();
         let mut round_ends = Timestamp::ZERO;
         loop {
-            let intervals = if self.pace.is_slow() { SLOW_INTERVALS } else { 1 };
+            let intervals = if self.pace.is_slow() { SLOW_INTERVAL_FACTOR } else { 1 };
             alarm.sleep_until(clock::now().next_multiple_of(self.interval * intervals)).await;
 
             let now = clock::now();
             let may_skip = self.pace.is_idle() && !self.pace.is_slow() && now < round_ends;
             round_ends = now.next_multiple_of(self.round);
             for (subject, pings) in &self.wrappers {
-                let is_unchanged = pings.check_pulse() || self.pace.is_known_down(subject);
+                let is_unchanged = pings.pulse_can_replace_ping() || self.pace.is_known_down(subject);
                 if !(may_skip && is_unchanged) {
-                    pings.due.notify_one();
+                    pings.ping_due.notify_one();
                 }
             }
         }

@@ -15,7 +15,7 @@ pub(super) mod warnings;
 
 pub(super) use streak::RestartTolerance;
 
-use super::first_success::FirstSuccess;
+use super::first_success::FirstSuccessRecord;
 use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
 use outcome::ProbeOutcome;
@@ -44,18 +44,18 @@ use zeta_bft_untrusted as untrusted;
 /// precedence.
 const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
 /// A probe that ends this long after its time limit shows that the agent was stalled.
-const STALL: Duration = Duration::from_millis(500);
+const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// How long a probe result stays valid. The limit is twice the longest normal gap between two results.
 pub(super) fn max_result_age(probe: &Probe) -> Duration {
-    (probe.interval + probe.timeout + STALL) * 2
+    (probe.interval + probe.timeout + STALL_THRESHOLD) * 2
 }
 
-async fn run_once(target: &ProbeTarget, root_owned: bool, limit: Duration) -> ProbeOutcome {
+async fn run_once(target: &ProbeTarget, require_root_owned: bool, timeout: Duration) -> ProbeOutcome {
     match target {
-        ProbeTarget::Http { address, host, path } => network::probe_http(*address, host, path, limit).await,
-        ProbeTarget::Tcp { address, send, expect } => network::probe_tcp(*address, send, expect, limit).await,
-        ProbeTarget::Exec { argv } => exec::run(argv, root_owned, limit).await,
+        ProbeTarget::Http { address, host, path } => network::probe_http(*address, host, path, timeout).await,
+        ProbeTarget::Tcp { address, send, expect } => network::probe_tcp(*address, send, expect, timeout).await,
+        ProbeTarget::Exec { argv } => exec::run(argv, require_root_owned, timeout).await,
     }
 }
 
@@ -87,7 +87,7 @@ impl ProbeResults {
     }
 
     /// The latest result for `subject`, as `explain` shows it for the agent `me`. Empty if there is none.
-    pub(super) fn explain_views(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
+    pub(super) fn views_for_explain(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
         let Some((at, mut observation)) = self.lock_latest().get(subject).cloned() else { return Vec::new() };
         observation.finding.persona = me.to_string();
         observation.finding.age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
@@ -98,7 +98,7 @@ impl ProbeResults {
     pub(super) fn k3s_changes(&self) -> BTreeMap<String, ChangeSummary> {
         self.lock_latest()
             .iter()
-            .filter_map(|(subject, (_, seen))| Some((subject.to_string(), seen.changes.clone()?)))
+            .filter_map(|(subject, (_, observation))| Some((subject.to_string(), observation.changes.clone()?)))
             .collect()
     }
 }
@@ -112,10 +112,10 @@ pub(super) struct Prober {
     pub(super) timing: ClassTiming,
     /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
     /// (`--dir`), which needs no root.
-    pub(super) root_owned: bool,
-    pub(super) patience: RestartTolerance,
+    pub(super) requires_root_owned_program: bool,
+    pub(super) restart_tolerance: RestartTolerance,
     pub(super) results: ProbeResults,
-    pub(super) first_pass: FirstSuccess,
+    pub(super) first_pass: FirstSuccessRecord,
 }
 
 /// A run of the unit that can be probed.
@@ -127,10 +127,16 @@ struct ProbedRun {
     has_job: bool,
 }
 
+/// Identifies a streak: failures count together only while this key stays the same.
+#[derive(Clone, Copy, PartialEq)]
+struct StreakKey {
+    run_id: Incarnation,
+    has_job: bool,
+}
+
 impl ProbedRun {
-    /// Identifies a streak: failures count together only while this key stays the same.
-    const fn streak_key(self) -> (Incarnation, bool) {
-        (self.id, self.has_job)
+    const fn streak_key(self) -> StreakKey {
+        StreakKey { run_id: self.id, has_job: self.has_job }
     }
 }
 
@@ -138,10 +144,10 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.patience);
+        let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.restart_tolerance);
         let mut starvation = StarvationDetector::default();
         let mut suspend = SuspendWatch::begin();
-        let mut due = Timestamp::ZERO;
+        let mut next_probe_at = Timestamp::ZERO;
         let mut resumed_at = Timestamp::ZERO;
         let mut challenge = None;
         let mut last_failure = None;
@@ -156,12 +162,12 @@ impl Prober {
                 counted_key = key;
                 streak.reset_failures();
                 self.results.lock_latest().remove(&self.subject);
-                due = Timestamp::ZERO;
+                next_probe_at = Timestamp::ZERO;
             }
 
             let probing = async {
                 let Some(run) = run else { return std::future::pending().await };
-                tokio::time::sleep(due.saturating_since(clock::now())).await;
+                tokio::time::sleep(next_probe_at.saturating_since(clock::now())).await;
                 let limit = if challenge.is_some() {
                     self.probe.timeout.min(self.timing.challenge * 2 / 3)
                 } else {
@@ -180,8 +186,8 @@ impl Prober {
                     // Answer the warden's challenge with an extra probe only if the regular probes have already found
                     // the service broken. The extra probe has a shorter timeout, so it could fail for a service that is
                     // merely slow.
-                    if streak.has_reached_threshold(&self.probe) {
-                        due = Timestamp::ZERO;
+                    if streak.has_confirmed_failure(&self.probe) {
+                        next_probe_at = Timestamp::ZERO;
                         challenge = Some(nonce);
                     }
                     continue;
@@ -189,7 +195,7 @@ impl Prober {
                 probed = probing => probed,
             };
 
-            let outcome = self.refine_failure(outcome, &units, &mut starvation).await;
+            let outcome = self.correct_failure_by_process_state(outcome, &units, &mut starvation).await;
             let now = clock::now();
             if suspend.resumed() {
                 resumed_at = now;
@@ -214,13 +220,13 @@ impl Prober {
                 last_failure = Some((now, error.clone()));
             }
             self.publish_result(now, status, &outcome, last_failure.as_ref());
-            due = began + self.interval_after(status);
+            next_probe_at = began + self.interval_after(status);
 
             let (verdict, class, reason) = status.verdict();
             let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
             let reading = ServiceReading { run: run.id, verdict, class, reason, digest };
             let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
-            if sender.send(LoopMessage::Input(input)).await.is_err() {
+            if sender.send_local(LoopMessage::Input(input)).await.is_err() {
                 return;
             }
         }
@@ -237,12 +243,14 @@ impl Prober {
         Some(ProbedRun { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
     }
 
-    async fn wait_for_run_change(&self, units: &mut KnownUnits, from: Option<ProbedRun>) {
-        while self.current_run(units).map(ProbedRun::streak_key) == from.map(ProbedRun::streak_key) {
+    /// Waits until the unit starts, stops or restarts, or until a systemd job for it begins or ends.
+    async fn wait_for_run_change(&self, units: &mut KnownUnits, previous: Option<ProbedRun>) {
+        while self.current_run(units).map(ProbedRun::streak_key) == previous.map(ProbedRun::streak_key) {
             units.changed().await;
         }
     }
 
+    /// The time until the next probe: the configured interval, or less while the service is starting or broken.
     fn interval_after(&self, status: ProbeStatus) -> Duration {
         self.probe.interval.min(match status {
             ProbeStatus::Starting => STARTUP_INTERVAL,
@@ -255,8 +263,8 @@ impl Prober {
     /// Runs the probe. A failure that comes long after `limit` is blamed on this agent, and not on the service.
     async fn probe_once(&self, limit: Duration) -> ProbeOutcome {
         let began = clock::now();
-        match run_once(&self.probe.target, self.root_owned, limit).await {
-            ProbeOutcome::Failed(..) if clock::now() > began + limit + STALL => {
+        match run_once(&self.probe.target, self.requires_root_owned_program, limit).await {
+            ProbeOutcome::Failed(..) if clock::now() > began + limit + STALL_THRESHOLD => {
                 ProbeOutcome::Unable("the agent was stalled during the probe".into())
             }
             outcome => outcome,
@@ -264,7 +272,7 @@ impl Prober {
     }
 
     /// Checks a failure against the state of the service's processes. A service that passes costs no read of `/proc`.
-    async fn refine_failure(
+    async fn correct_failure_by_process_state(
         &self,
         outcome: ProbeOutcome,
         units: &KnownUnits,
@@ -277,7 +285,7 @@ impl Prober {
 
         let service = match units.main_pid(&self.subject) {
             Some(pid) => ServiceProcesses::Main(pid),
-            None => ServiceProcesses::Units([vec![self.unit.clone()], units.parts(&self.subject)].concat()),
+            None => ServiceProcesses::Units([vec![self.unit.clone()], units.part_of_units(&self.subject)].concat()),
         };
         outcome.corrected_by(starvation.observe(service).await)
     }
@@ -302,9 +310,10 @@ impl Prober {
             }
             (ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error), _) => format!("{target}: {error}"),
         };
+        let (_, fault_class, _) = status.verdict();
         let view = LookView {
             row: status.rule_name().to_owned(),
-            fault_class: status.verdict().1.map(Known),
+            fault_class: fault_class.map(Known),
             says: status.describe(&self.probe),
             seen: untrusted::safe_line(&seen),
             ..LookView::default()

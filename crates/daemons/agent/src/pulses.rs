@@ -14,9 +14,10 @@ struct PeerPulse {
     /// The statements listed in a peer's pulse file are compared with this agent's, to detect equivocation. If the last
     /// comparison found no conflict, this holds the file's pid and change counter. The comparison is then skipped until
     /// either changes.
-    compared: Option<(u32, u64)>,
+    last_agreeing_version: Option<(u32, u64)>,
 }
 
+/// Writes this agent's pulse file and reads those of its peers.
 pub(super) struct PulseExchange {
     writer: PulseWriter,
     peers: BTreeMap<PersonaId, PeerPulse>,
@@ -24,7 +25,7 @@ pub(super) struct PulseExchange {
     written_at: Timestamp,
     head_changes: u64,
     /// The pids of the peers whose pulses were accepted in the last exchange.
-    reads: Vec<u32>,
+    accepted_peer_pids: Vec<u32>,
 }
 
 impl PulseExchange {
@@ -34,20 +35,24 @@ impl PulseExchange {
         if context.tcp.is_some() {
             return None;
         }
-        let peer = |peer: &PersonaId| PeerPulse {
+        let peer_pulse = |peer: &PersonaId| PeerPulse {
             unit: SubjectName::agent(peer),
             reader: PulseReader::new(&context.paths.agent_socket(peer)),
-            compared: None,
+            last_agreeing_version: None,
         };
         let writer = PulseWriter::create(&context.paths.agent_socket(&context.me))?;
         writer.write_heads(&[]);
         Some(Self {
             writer,
-            peers: context.roster.members().map(|member| (member.persona.clone(), peer(&member.persona))).collect(),
+            peers: context
+                .roster
+                .members()
+                .map(|member| (member.persona.clone(), peer_pulse(&member.persona)))
+                .collect(),
             pid: std::process::id(),
             written_at: Timestamp::ZERO,
             head_changes: 0,
-            reads: Vec::new(),
+            accepted_peer_pids: Vec::new(),
         })
     }
 
@@ -62,7 +67,7 @@ impl PulseExchange {
     ) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
         let mut is_read_by_all = true;
-        self.reads.clear();
+        self.accepted_peer_pids.clear();
 
         for name in connected {
             let read = self.peers.get_mut(name).and_then(|peer| {
@@ -77,20 +82,20 @@ impl PulseExchange {
                 continue;
             }
             machine.step(now, AgentInput::PulseRead { peer: name.clone(), at: pulse.at });
-            self.reads.push(pid);
+            self.accepted_peer_pids.push(pid);
 
-            if peer.compared != Some((pid, pulse.changes))
+            if peer.last_agreeing_version != Some((pid, pulse.changes))
                 && let Some(heads) = peer.reader.read_heads()
             {
                 let conflicts = machine.compare_heads(name, &heads);
-                peer.compared = conflicts.is_empty().then_some((pid, pulse.changes));
+                peer.last_agreeing_version = conflicts.is_empty().then_some((pid, pulse.changes));
                 fetches.extend(conflicts);
             }
         }
 
         self.written_at = clock::now();
         machine.step(self.written_at, AgentInput::OwnPulseIsRead(is_read_by_all));
-        self.write();
+        self.write_own_pulse();
         fetches
     }
 
@@ -99,7 +104,7 @@ impl PulseExchange {
     pub(super) fn publish_heads<C: StatementCodec>(&mut self, machine: &Agent<C>) {
         self.writer.write_heads(&machine.newest_heads());
         self.head_changes += 1;
-        self.write();
+        self.write_own_pulse();
     }
 
     pub(super) fn on_peer_disconnect(&mut self, peer: &PersonaId) {
@@ -108,7 +113,7 @@ impl PulseExchange {
         }
     }
 
-    fn write(&self) {
-        self.writer.write(self.written_at, self.head_changes, &self.reads);
+    fn write_own_pulse(&self) {
+        self.writer.write(self.written_at, self.head_changes, &self.accepted_peer_pids);
     }
 }

@@ -22,6 +22,7 @@ pub(super) struct AgentObservations {
 }
 
 impl ObservationSource for AgentObservations {
+    /// This agent's own verdict on `subject`. `None` while the agent is not voting.
     async fn verdict(&self, subject: &SubjectName) -> Option<Attestation> {
         let view = self.sender.ask(LoopMessage::View).await.ok()?;
         if view.abstains.is_some() {
@@ -34,6 +35,7 @@ impl ObservationSource for AgentObservations {
         self.results.lock_diagnoses().get(subject).cloned()
     }
 
+    /// Fetches the text of the evidence document for the model. Empty without `[diagnosis]`, or if the fetch fails.
     fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static {
         let settings = self.evidence_settings.clone();
         async move {
@@ -48,6 +50,7 @@ impl ObservationSource for AgentObservations {
         }
     }
 
+    /// The evidence for the model: what has changed, the latest probe's findings, and the last tick's error line.
     fn notes(&self, subject: &SubjectName) -> Vec<EvidenceNote> {
         let mut notes = Vec::new();
         if let Some((_, Observation { finding, changes, facts })) = self.results.lock_latest().get(subject).cloned() {

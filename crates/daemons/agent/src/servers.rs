@@ -44,15 +44,16 @@ impl AgentServers {
             me: agent.me.clone(),
             roster: Arc::clone(&agent.roster),
             policy: Arc::clone(&agent.policy),
-            isolation: settings.isolation,
+            has_isolated_users: settings.isolation,
             sender: agent.sender.clone(),
             probe_results: observers.probe_results.clone(),
         };
         let routes = || peers::routes(Arc::clone(agent)).add_service(inspect::service(inspector.clone()));
 
         let path = paths.agent_socket(&agent.me);
-        let users = unit_uids(&agent.policy);
-        let socket = server::serve(&path, SOCKET_MODE, users, &[PEER, INSPECT], routes(), server::QUIET_KEEP_ALIVE)?;
+        let known_uids = unit_uids(&agent.policy);
+        let socket =
+            server::serve(&path, SOCKET_MODE, known_uids, &[PEER, INSPECT], routes(), server::QUIET_KEEP_ALIVE)?;
 
         let mut tcp = None;
         if let Some(configured) = agent.tcp.clone() {
@@ -64,10 +65,11 @@ impl AgentServers {
         let drained = async {
             let _ = draining.await;
         };
-        let announce = paths.metrics_address(&format!("agent-{}", agent.me));
+        let address_file = paths.metrics_address(&format!("agent-{}", agent.me));
         let page = status_page::routes(settings, inspector.clone(), observers.tick_log.clone());
         let router = http::routes(agent.metrics.exposition(), health.clone()).merge(page);
-        let web = http::serve(web_address, ServiceManager::for_paths(paths).into(), announce, router, drained).await?;
+        let web =
+            http::serve(web_address, ServiceManager::for_paths(paths).into(), address_file, router, drained).await?;
 
         info!(persona = %agent.me, socket = %socket.path().display(), metrics = %web.addr, "agent started");
         Ok(Self { socket, tcp, web, drain })

@@ -66,7 +66,7 @@ pub(super) fn routes(settings: &Settings, inspector: AgentInspector, ticks: Tick
         router = router.route(path, get(move || async move { ([(CONTENT_TYPE, media_type)], content) }));
     }
     router
-        .route_layer(axum::middleware::from_fn_with_state(gate, access::admit))
+        .route_layer(axum::middleware::from_fn_with_state(gate, access::guard_request))
         .with_state(Arc::new(Mutex::new(cache)))
 }
 
@@ -88,8 +88,8 @@ async fn serve_status_json(State(cache): State<Arc<Mutex<DocumentCache>>>) -> Re
 }
 
 async fn build_document(sources: &mut StatusSources) -> Result<Bytes, String> {
-    let facts = sources.collect().await?;
+    let data = sources.collect().await?;
     // Read files and mask secrets on another thread, so that voting is not blocked.
-    let json = tokio::task::spawn_blocking(move || document::build(facts).to_string()).await;
+    let json = tokio::task::spawn_blocking(move || document::build(data).to_string()).await;
     json.map(Bytes::from).map_err(|error| format!("cannot build the status: {error}"))
 }

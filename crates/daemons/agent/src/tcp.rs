@@ -64,11 +64,14 @@ impl TcpTransport {
             let Some(material) = material else { return };
 
             let now = clock::now();
-            let first = material.own_end().min(material.ca_end());
-            let expires_soon = first < (clock::since_unix_epoch() + RENEW_BEFORE).as_secs();
+            let earliest_expiry = material.own_end().min(material.ca_end());
+            let expires_soon = earliest_expiry < (clock::since_unix_epoch() + RENEW_BEFORE).as_secs();
             if expires_soon && warned_at.is_none_or(|at| now.saturating_since(at) >= EXPIRY_WARNING_INTERVAL) {
                 warned_at = Some(now);
-                warn!(ends = first, "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`");
+                warn!(
+                    ends = earliest_expiry,
+                    "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`"
+                );
             }
         };
         self.identity.follow(on_material).await;

@@ -49,7 +49,7 @@ impl KnownUnits {
     }
 
     /// The units with `PartOf=` the subject's unit.
-    pub(super) fn parts(&self, subject: &SubjectName) -> Vec<String> {
+    pub(super) fn part_of_units(&self, subject: &SubjectName) -> Vec<String> {
         self.0.borrow().get(subject).iter().flat_map(|unit| &unit.parts).map(|part| part.unit.clone()).collect()
     }
 
@@ -71,7 +71,7 @@ pub(super) async fn forward_unit_states<B: Backend>(backend: B, units: KnownUnit
                     warn!(%subject, "cannot get the unit's state from the service manager");
                 }
                 units.set(subject.clone(), state, backend.context(&subject).parts);
-                if sender.send(LoopMessage::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
+                if sender.send_local(LoopMessage::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }
             }

@@ -20,7 +20,7 @@ use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 
 /// Longest wait for the answer to a call or a keep-alive ping. It exceeds the warden's own limit for a call, because
 /// reconnecting makes more work for a warden that is already late.
-const ANSWER_LIMIT: Duration = Duration::from_secs(12);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of the queue of statements for the warden. Dropping the excess is safe, because the next heartbeat
 /// repeats the verdicts.
 const SUBMISSION_CAPACITY: usize = 256;
@@ -50,16 +50,17 @@ enum WardenConnectionError {
 /// returns true: this agent then has an old roster, and cannot vote until it restarts.
 pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outdated: impl Fn() -> bool) {
     let mut backoff = JitteredBackoff::new();
-    let mut logged = None;
+    let mut logged_cause = None;
     loop {
         let began = clock::now();
         let mut was_connected = false;
-        let Err(broken) = run_connection(&socket, &sender, &mut was_connected, &is_outdated).await;
-        if matches!(broken, WardenConnectionError::Outdated) {
-            warn!("{broken}");
+        let Err(error) = run_connection(&socket, &sender, &mut was_connected, &is_outdated).await;
+        if matches!(error, WardenConnectionError::Outdated) {
+            warn!("{error}");
             return;
         }
-        if matches!(broken, WardenConnectionError::Gone(_)) || sender.send(LoopMessage::WardenDown).await.is_err() {
+        if matches!(error, WardenConnectionError::Gone(_)) || sender.send_local(LoopMessage::WardenDown).await.is_err()
+        {
             return;
         }
 
@@ -68,10 +69,10 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
         }
 
         // Do not log the same cause again on every failed retry.
-        let cause = broken.to_string();
-        if was_connected || logged.as_ref() != Some(&cause) {
+        let cause = error.to_string();
+        if was_connected || logged_cause.as_ref() != Some(&cause) {
             warn!(%cause, "not connected to the warden");
-            logged = Some(cause);
+            logged_cause = Some(cause);
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }
@@ -85,7 +86,7 @@ async fn run_connection(
     was_connected: &mut bool,
     is_outdated: &impl Fn() -> bool,
 ) -> Result<std::convert::Infallible, WardenConnectionError> {
-    let connection = connect_with_keep_alive(socket, ANSWER_LIMIT).await?;
+    let connection = connect_with_keep_alive(socket, ANSWER_TIMEOUT).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
 
     let (replies, outgoing) = mpsc::channel(16);
@@ -102,8 +103,8 @@ async fn run_connection(
         let mut client = client.clone();
         Box::pin(async move { client.submit(ReceiverStream::new(outgoing)).await })
     };
-    let link = WardenConnection { requests, submissions };
-    sender.send(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
+    let link = WardenConnection { session_requests: requests, submissions };
+    sender.send_local(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
     *was_connected = true;
     info!(pid = connection.peer.pid, "connected to the warden");
 
@@ -126,7 +127,7 @@ async fn run_connection(
                     SessionResponse::Session(session) => {
                         backoff.reset();
                         logged = None;
-                        sender.send(LoopMessage::Input(AgentInput::SessionOpened(session))).await?;
+                        sender.send_local(LoopMessage::Input(AgentInput::SessionOpened(session))).await?;
                     }
                     SessionResponse::Refused { .. } if is_outdated() => return Err(WardenConnectionError::Outdated),
                     SessionResponse::Refused { why, nonce } => {
@@ -134,7 +135,7 @@ async fn run_connection(
                             warn!(cause = why, "no session with the warden; this agent cannot vote");
                             logged = Some(why);
                         }
-                        sender.send(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
+                        sender.send_local(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
                     }
                 }
                 opening = Box::pin(open_session(client.clone(), None));
@@ -142,7 +143,7 @@ async fn run_connection(
             episode = episodes.message() => {
                 let statement = require_stream_message("watch", episode)?.statement;
                 let envelope = parse_envelope("watch", statement)?;
-                sender.send(LoopMessage::Input(AgentInput::FromWarden(envelope))).await?;
+                sender.send_local(LoopMessage::Input(AgentInput::FromWarden(envelope))).await?;
             }
             ended = &mut submitting => {
                 return Err(match ended {
@@ -186,32 +187,34 @@ async fn open_session(
 }
 
 async fn await_response<T>(
-    what: &'static str,
+    call_name: &'static str,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, WardenConnectionError> {
-    match tokio::time::timeout(ANSWER_LIMIT, call).await {
+    match tokio::time::timeout(ANSWER_TIMEOUT, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(WardenConnectionError::Refused { what, status: Box::new(status) }),
-        Err(_) => Err(WardenConnectionError::TimedOut { what }),
+        Ok(Err(status)) => Err(WardenConnectionError::Refused { what: call_name, status: Box::new(status) }),
+        Err(_) => Err(WardenConnectionError::TimedOut { what: call_name }),
     }
 }
 
 fn require_stream_message<T>(
-    what: &'static str,
+    call_name: &'static str,
     message: Result<Option<T>, Status>,
 ) -> Result<T, WardenConnectionError> {
     match message {
         Ok(Some(message)) => Ok(message),
-        Ok(None) => Err(WardenConnectionError::Ended { what }),
-        Err(status) => Err(WardenConnectionError::Refused { what, status: Box::new(status) }),
+        Ok(None) => Err(WardenConnectionError::Ended { what: call_name }),
+        Err(status) => Err(WardenConnectionError::Refused { what: call_name, status: Box::new(status) }),
     }
 }
 
-fn parse_envelope(what: &'static str, message: Option<v1::Envelope>) -> Result<Envelope, WardenConnectionError> {
-    let message = message.ok_or(WardenConnectionError::Invalid { what, source: DecodeError::Missing("statement") })?;
-    Envelope::try_from(message).map_err(|source| WardenConnectionError::Invalid { what, source })
+fn parse_envelope(call_name: &'static str, message: Option<v1::Envelope>) -> Result<Envelope, WardenConnectionError> {
+    let message =
+        message.ok_or(WardenConnectionError::Invalid { what: call_name, source: DecodeError::Missing("statement") })?;
+    Envelope::try_from(message).map_err(|source| WardenConnectionError::Invalid { what: call_name, source })
 }
 
-fn parse_nonce(what: &'static str, bytes: &[u8]) -> Result<Nonce, WardenConnectionError> {
-    Nonce::from_slice(bytes).ok_or(WardenConnectionError::Invalid { what, source: DecodeError::OutOfRange("nonce") })
+fn parse_nonce(call_name: &'static str, bytes: &[u8]) -> Result<Nonce, WardenConnectionError> {
+    Nonce::from_slice(bytes)
+        .ok_or(WardenConnectionError::Invalid { what: call_name, source: DecodeError::OutOfRange("nonce") })
 }

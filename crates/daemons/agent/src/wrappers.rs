@@ -7,10 +7,10 @@
 //!   result. A ping response carries no tick state, only a counter that shows whether the state has changed.
 //! * The tick state is read when it changes. While it shows a fault it is read repeatedly, because a vote must be based
 //!   on a recent reading.
-//! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_LIMIT`].
+//! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_TIMEOUT`].
 
 use super::connections::EventLoopGone;
-use super::first_success::FirstSuccess;
+use super::first_success::FirstSuccessRecord;
 use super::mailbox::LoopMessage;
 use super::pace::PingPace;
 use super::peers::AgentContext;
@@ -29,16 +29,16 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::TickState;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::client::{UnixConnection, connect_quietly};
+use zeta_bft_net::grpc::client::{UnixConnection, connect_with_rare_pings};
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
 /// The timeout for a wrapper's answer to a ping or a request for its tick state.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The timeout for a wrapper's answer on an overloaded node. It is longer than `ANSWER_LIMIT`, because each timeout
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a wrapper's answer on an overloaded node. It is longer than `ANSWER_TIMEOUT`, because each timeout
 /// causes a reconnect, which adds to the load.
-const SLOW_ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const SLOW_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// While a wrapper reports a fault, the agent rereads its tick state this often, to renew its vote.
 const REREAD_INTERVAL: Duration = Duration::from_millis(500);
 /// Capacity of the ping queue. Further pings are dropped, but still count as unanswered.
@@ -51,7 +51,7 @@ pub(super) struct WrapperObserver {
     pub(super) socket: PathBuf,
     pub(super) tick_log: TickLog,
     /// Set if the persona had never worked when this agent started.
-    pub(super) first_tick: Option<FirstSuccess>,
+    pub(super) first_tick: Option<FirstSuccessRecord>,
     pub(super) pings: Arc<WrapperPings>,
     pub(super) pace: PingPace,
     pub(super) agent: Arc<AgentContext>,
@@ -65,40 +65,40 @@ struct WrapperConnection {
     received: mpsc::Receiver<ConnectionEvent>,
     pings: mpsc::Sender<v1::PingRequest>,
     /// Pings without an answer, oldest first.
-    open: VecDeque<(u64, Timestamp)>,
+    unanswered_pings: VecDeque<(u64, Timestamp)>,
     /// The wrapper's count of changes to its tick state, as of this agent's last request for that state.
-    changes: Option<u64>,
+    tick_state_changes: Option<u64>,
     /// Whether the last tick state showed a fault.
-    fault: bool,
+    has_fault: bool,
     /// The task that forwards ping responses. It is aborted when the connection is dropped.
     _task: JoinSet<()>,
 }
 
 enum ConnectionEvent {
-    Answer { at: Timestamp, answer: v1::PingResponse },
-    Read { fault: bool },
+    PingAnswered { at: Timestamp, answer: v1::PingResponse },
+    TicksRead { fault: bool },
     Broken,
 }
 
 impl WrapperConnection {
     /// Returns the round-trip time of ping `number`, and stops waiting for all older pings. `None` if no such ping is
     /// outstanding.
-    fn complete_ping(&mut self, number: u64, at: Timestamp) -> Option<Duration> {
-        let place = self.open.iter().position(|(open, _)| *open == number)?;
-        let (_, sent) = self.open.drain(..=place).next_back()?;
-        Some(at.saturating_since(sent))
+    fn complete_ping(&mut self, number: u64, answered_at: Timestamp) -> Option<Duration> {
+        let index = self.unanswered_pings.iter().position(|(unanswered, _)| *unanswered == number)?;
+        let (_, sent_at) = self.unanswered_pings.drain(..=index).next_back()?;
+        Some(answered_at.saturating_since(sent_at))
     }
 
     /// The data from the last ping response. `None` before the first, and while a ping is unanswered.
     fn last_response(&self) -> Option<LastPingResponse> {
-        if !self.open.is_empty() {
+        if !self.unanswered_pings.is_empty() {
             return None;
         }
-        Some(LastPingResponse { pid: self.connection.peer.pid, changes: self.changes? })
+        Some(LastPingResponse { pid: self.connection.peer.pid, tick_state_changes: self.tick_state_changes? })
     }
 
     fn has_overdue_ping(&self, now: Timestamp, limit: Duration) -> bool {
-        self.open.front().is_some_and(|(_, sent)| now.saturating_since(*sent) >= limit)
+        self.unanswered_pings.front().is_some_and(|(_, sent)| now.saturating_since(*sent) >= limit)
     }
 }
 
@@ -108,14 +108,14 @@ impl WrapperObserver {
     pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
         let vote_ttl = self.agent.policy.timing.broken.vote_ttl;
         let mut units = self.agent.units.clone();
-        let mut readings = aligned_interval(REREAD_INTERVAL);
+        let mut reread_timer = aligned_interval(REREAD_INTERVAL);
         let mut link = None::<WrapperConnection>;
-        let mut number = 0;
+        let mut ping_number = 0;
         let mut run = None;
         let mut has_skipped = false;
 
         let never_worked = AgentInput::NeverWorked { subject: self.subject.clone() };
-        if self.first_tick.is_some() && self.agent.sender.send(LoopMessage::Input(never_worked)).await.is_err() {
+        if self.first_tick.is_some() && self.agent.sender.send_local(LoopMessage::Input(never_worked)).await.is_err() {
             return;
         }
 
@@ -132,7 +132,7 @@ impl WrapperObserver {
                     if current_run != run {
                         run = current_run;
                         link = None;
-                        self.pings.due.notify_one();
+                        self.pings.ping_due.notify_one();
                     }
                 }
                 Some(event) = async { link.as_mut()?.received.recv().await } => {
@@ -145,22 +145,22 @@ impl WrapperObserver {
                     self.ensure_connected(&mut link).await;
                     self.read_ticks(link.as_ref(), Some(challenge));
                 }
-                () = self.pings.due.notified() => {
+                () = self.pings.ping_due.notified() => {
                     let sent = AgentInput::PingSent { subject: self.subject.clone() };
-                    if self.agent.sender.send(LoopMessage::Input(sent)).await.is_err() {
+                    if self.agent.sender.send_local(LoopMessage::Input(sent)).await.is_err() {
                         return;
                     }
                     let now = clock::now();
-                    link = link.filter(|link| !link.has_overdue_ping(now, self.answer_limit()));
+                    link = link.filter(|link| !link.has_overdue_ping(now, self.answer_timeout()));
                     self.ensure_connected(&mut link).await;
                     if let Some(link) = &mut link {
-                        number += 1;
-                        if link.pings.try_send(v1::PingRequest { number }).is_ok() {
-                            link.open.push_back((number, clock::now()));
+                        ping_number += 1;
+                        if link.pings.try_send(v1::PingRequest { number: ping_number }).is_ok() {
+                            link.unanswered_pings.push_back((ping_number, clock::now()));
                         }
                     }
                 }
-                _ = readings.tick(), if link.as_ref().is_some_and(|link| link.fault) => {
+                _ = reread_timer.tick(), if link.as_ref().is_some_and(|link| link.has_fault) => {
                     // While a wrapper reports a fault, the agent rereads its tick state to renew the vote. When idle
                     // (see `is_idle`), skip every second reading, provided that two readings still fit into the vote's
                     // lifetime, `vote_ttl`.
@@ -173,8 +173,8 @@ impl WrapperObserver {
         }
     }
 
-    fn answer_limit(&self) -> Duration {
-        if self.pace.is_slow() { SLOW_ANSWER_LIMIT } else { ANSWER_LIMIT }
+    fn answer_timeout(&self) -> Duration {
+        if self.pace.is_slow() { SLOW_ANSWER_TIMEOUT } else { ANSWER_TIMEOUT }
     }
 
     /// Handles one event from the current connection. Closes the connection if it is broken or a response is
@@ -186,7 +186,7 @@ impl WrapperObserver {
     ) -> Result<(), EventLoopGone> {
         let Some(link) = current else { return Ok(()) };
         match event {
-            ConnectionEvent::Answer { at, answer } => {
+            ConnectionEvent::PingAnswered { at, answer } => {
                 let Some(round_trip) = link.complete_ping(answer.number, at) else {
                     debug!(subject = %self.subject, "ignoring an unexpected ping response");
                     *current = None;
@@ -196,13 +196,13 @@ impl WrapperObserver {
                 let pid = link.connection.peer.pid;
                 self.agent
                     .sender
-                    .send(LoopMessage::Input(AgentInput::PingAnswered { subject, pid, round_trip }))
+                    .send_local(LoopMessage::Input(AgentInput::PingAnswered { subject, pid, round_trip }))
                     .await?;
-                if link.changes.replace(answer.changes) != Some(answer.changes) {
+                if link.tick_state_changes.replace(answer.changes) != Some(answer.changes) {
                     self.read_ticks(Some(link), None);
                 }
             }
-            ConnectionEvent::Read { fault } => link.fault = fault,
+            ConnectionEvent::TicksRead { fault } => link.has_fault = fault,
             ConnectionEvent::Broken => *current = None,
         }
         Ok(())
@@ -213,7 +213,7 @@ impl WrapperObserver {
         if link.is_some() {
             return;
         }
-        let connection = match connect_quietly(&self.socket).await {
+        let connection = match connect_with_rare_pings(&self.socket).await {
             Ok(connection) => connection,
             Err(error) => {
                 debug!(subject = %self.subject, %error, "cannot reach the wrapper");
@@ -225,8 +225,16 @@ impl WrapperObserver {
         let (events, received) = mpsc::channel(QUEUE_CAPACITY);
         let _task = JoinSet::from_iter([forward_responses(wrapper_client(&connection), sent, events.clone())]);
         let open = VecDeque::new();
-        *link =
-            Some(WrapperConnection { connection, events, received, pings, open, changes: None, fault: false, _task });
+        *link = Some(WrapperConnection {
+            connection,
+            events,
+            received,
+            pings,
+            unanswered_pings: open,
+            tick_state_changes: None,
+            has_fault: false,
+            _task,
+        });
     }
 
     /// Starts a task that fetches the wrapper's tick state and passes it to the event loop. Does nothing without a
@@ -237,7 +245,7 @@ impl WrapperObserver {
         let pid = link.connection.peer.pid;
         let events = link.events.clone();
         let Self { subject, persona, tick_log, first_tick, agent, .. } = self.clone();
-        let limit = self.answer_limit();
+        let limit = self.answer_timeout();
 
         tokio::spawn(async move {
             let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest {})).await;
@@ -267,9 +275,11 @@ impl WrapperObserver {
             }
 
             let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
-            let _ =
-                agent.sender.send(LoopMessage::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
-            let _ = events.send(ConnectionEvent::Read { fault }).await;
+            let _ = agent
+                .sender
+                .send_local(LoopMessage::Input(AgentInput::TicksRead { subject, pid, ticks, challenge }))
+                .await;
+            let _ = events.send(ConnectionEvent::TicksRead { fault }).await;
         });
     }
 }
@@ -278,11 +288,11 @@ fn wrapper_client(connection: &UnixConnection) -> WrapperServiceClient<tonic::tr
     WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
 }
 
-/// A timer that fires at multiples of `every` on the node's clock. All agents then query a wrapper at the same moment,
+/// A timer that fires at multiples of `period` on the node's clock. All agents then query a wrapper at the same moment,
 /// so the wrapper wakes only once.
-fn aligned_interval(every: Duration) -> Interval {
+fn aligned_interval(period: Duration) -> Interval {
     let now = clock::now();
-    let mut interval = interval_at(clock::deadline(now.next_multiple_of(every).saturating_since(now)), every);
+    let mut interval = interval_at(clock::deadline(now.next_multiple_of(period).saturating_since(now)), period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }
@@ -290,12 +300,12 @@ fn aligned_interval(every: Duration) -> Interval {
 /// Forwards one connection's ping responses until it fails or is dropped.
 async fn forward_responses(
     mut client: WrapperServiceClient<tonic::transport::Channel>,
-    sent: mpsc::Receiver<v1::PingRequest>,
+    pings: mpsc::Receiver<v1::PingRequest>,
     events: mpsc::Sender<ConnectionEvent>,
 ) {
-    if let Ok(mut answers) = client.ping(ReceiverStream::new(sent)).await.map(tonic::Response::into_inner) {
+    if let Ok(mut answers) = client.ping(ReceiverStream::new(pings)).await.map(tonic::Response::into_inner) {
         while let Ok(Some(answer)) = answers.message().await {
-            if events.send(ConnectionEvent::Answer { at: clock::now(), answer }).await.is_err() {
+            if events.send(ConnectionEvent::PingAnswered { at: clock::now(), answer }).await.is_err() {
                 return;
             }
         }

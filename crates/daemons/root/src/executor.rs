@@ -65,6 +65,7 @@ pub fn take_activation_socket() -> Result<UnixListener, ExecutorError> {
     listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener)).map_err(ExecutorError::Socket)
 }
 
+/// The root service that carries out the warden's action requests through systemd.
 #[derive(Debug)]
 pub struct Executor {
     /// The policy loaded at startup. As in the warden, it changes only with a restart.
@@ -81,33 +82,33 @@ impl Executor {
         Self { policy, store, systemd, runbook_lock: Mutex::new(()) }
     }
 
-    /// Serves requests from the uid `warden` until `shutdown` completes. After an error, systemd should restart the
+    /// Serves requests from the uid `warden_uid` until `shutdown` completes. After an error, systemd should restart the
     /// executor.
     pub async fn run(
         self,
         listener: UnixListener,
-        warden: u32,
+        warden_uid: u32,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ExecutorError> {
         set_status(|| "ready; no action requested yet".to_owned());
-        let wanted = self.policy.subjects.iter().map(|subject| {
+        let units_to_watch = self.policy.subjects.iter().map(|subject| {
             let ladder = subject.ladder.iter().map(|step| &step.0);
-            let mut wanted =
+            let mut watched =
                 UnitToWatch::new(&subject.name, &subject.unit, subject.kind == RootSubjectKind::Wrapper, ladder);
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
-            wanted.rungs.extend(runbooks.flat_map(Runbook::unit_names));
-            wanted.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
-            wanted
+            watched.repair_step_units.extend(runbooks.flat_map(Runbook::unit_names));
+            watched.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
+            watched
         });
-        let mut unit_events = self.systemd.watch(wanted.collect());
+        let mut unit_events = self.systemd.watch(units_to_watch.collect());
 
         let executor = Arc::new(self);
         tokio::spawn(Arc::clone(&executor).resume_runbook());
 
         let action_slots = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
         let refusal_slots = Arc::new(Semaphore::new(MAX_REFUSALS));
-        let mut warnings = LogThrottle::default();
-        let (failed, mut failures) = mpsc::channel::<io::Error>(1);
+        let mut log_throttle = LogThrottle::default();
+        let (failure_sender, mut failures) = mpsc::channel::<io::Error>(1);
         let outdated = Arc::new(Notify::new());
         let mut exiting = false;
         tokio::pin!(shutdown);
@@ -121,26 +122,26 @@ impl Executor {
                 // Discard unit events, because each action reads its unit's state again.
                 event = unit_events.recv() => drop(event.ok_or(ExecutorError::Blind)?),
                 Some(error) = failures.recv() => {
-                    if let Some(suppressed) = warnings.say(clock::now()) {
+                    if let Some(suppressed) = log_throttle.say(clock::now()) {
                         warn!(%error, suppressed, "request rejected");
                     }
                 }
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
                         let executor = Arc::clone(&executor);
-                        let failed = failed.clone();
+                        let failure_sender = failure_sender.clone();
                         let outdated = Arc::clone(&outdated);
                         let action_slot = Arc::clone(&action_slots).try_acquire_owned();
                         let refusal_slot = Arc::clone(&refusal_slots).try_acquire_owned();
                         tokio::spawn(async move {
                             let served = match (&action_slot, &refusal_slot) {
-                                (Ok(_), _) => serve_request(&executor, stream, warden, &outdated).await,
-                                (Err(_), Ok(_)) => refuse_as_busy(stream, warden).await,
+                                (Ok(_), _) => serve_request(&executor, stream, warden_uid, &outdated).await,
+                                (Err(_), Ok(_)) => refuse_as_busy(stream, warden_uid).await,
                                 (Err(_), Err(_)) => Err(io::Error::other("too many concurrent connections")),
                             };
                             if let Err(error) = served {
                                 // If a failure is already waiting to be logged, drop this one.
-                                let _ = failed.try_send(error);
+                                let _ = failure_sender.try_send(error);
                             }
                         });
                     }
@@ -160,12 +161,13 @@ impl Executor {
         }
     }
 
-    /// Carries out a requested action. The future `begin` tells the warden that the action is starting, and returns
-    /// whether the warden is still connected.
+    /// Carries out a requested action. The future `announce_start` tells the warden that the action is starting, and
+    /// returns whether the warden is still connected. Nothing is done in observe mode, if the warden has another
+    /// policy, or if the request has expired.
     pub async fn perform(
         &self,
         request: &ActionRequest,
-        begin: impl Future<Output = bool>,
+        announce_start: impl Future<Output = bool>,
     ) -> Result<ActReport, BackendError> {
         if !self.policy.acts {
             let why = "it started in observe mode. If node.toml now has mode = \"act\", run `zeta-bft apply`";
@@ -181,16 +183,16 @@ impl Executor {
 
         // Wait for the connection to systemd. After D-Bus restarts, a request from the warden can arrive before the
         // executor has reconnected.
-        let live = self.systemd.wait_for_connection(RECONNECT_TIMEOUT).await;
-        let live = live.map_err(|error| BackendError::Untouched(error.to_string()))?;
+        let systemd = self.systemd.wait_for_connection(RECONNECT_TIMEOUT).await;
+        let systemd = systemd.map_err(|error| BackendError::Untouched(error.to_string()))?;
 
         if !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched(request::EXPIRED.into()));
         }
-        if !begin.await {
+        if !announce_start.await {
             return Err(BackendError::Untouched("the warden disconnected before the action began".into()));
         }
-        act::perform_step(live, self, request).await
+        act::perform_step(systemd, self, request).await
     }
 
     /// Whether this executor's configuration is outdated: the request's policy digest differs from the executor's, but
@@ -217,27 +219,27 @@ impl Executor {
 }
 
 /// Accepts the connection only from the warden's uid.
-fn authenticate(stream: UnixStream, warden: u32) -> io::Result<BufReader<UnixStream>> {
-    let caller = stream.peer_cred()?.uid();
-    if caller == warden {
+fn authenticate(stream: UnixStream, warden_uid: u32) -> io::Result<BufReader<UnixStream>> {
+    let caller_uid = stream.peer_cred()?.uid();
+    if caller_uid == warden_uid {
         Ok(BufReader::new(stream))
     } else {
-        Err(io::Error::other(format!("uid {caller} is not the warden's uid ({warden})")))
+        Err(io::Error::other(format!("uid {caller_uid} is not the warden's uid ({warden_uid})")))
     }
 }
 
 /// Replies that too many actions are in progress.
-async fn refuse_as_busy(stream: UnixStream, warden: u32) -> io::Result<()> {
+async fn refuse_as_busy(stream: UnixStream, warden_uid: u32) -> io::Result<()> {
     let why = format!("the executor is at its limit of {MAX_ACTIONS} concurrent actions");
-    request::send_result(&mut authenticate(stream, warden)?, Err(BackendError::Untouched(why))).await
+    request::send_result(&mut authenticate(stream, warden_uid)?, Err(BackendError::Untouched(why))).await
 }
 
 /// Reads one request from the warden, carries it out and replies. If this executor's configuration is outdated, it
 /// refuses the request and notifies `outdated`.
-async fn serve_request(executor: &Executor, stream: UnixStream, warden: u32, outdated: &Notify) -> io::Result<()> {
-    let mut stream = authenticate(stream, warden)?;
-    let taken = tokio::time::timeout(REQUEST_TIMEOUT, request::read_request(&mut stream)).await;
-    let request = match taken.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {
+async fn serve_request(executor: &Executor, stream: UnixStream, warden_uid: u32, outdated: &Notify) -> io::Result<()> {
+    let mut stream = authenticate(stream, warden_uid)?;
+    let received = tokio::time::timeout(REQUEST_TIMEOUT, request::read_request(&mut stream)).await;
+    let request = match received.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {
         Ok(request) => request,
         Err(error) => {
             request::send_result(&mut stream, Err(BackendError::Untouched(error.to_string()))).await?;

@@ -32,6 +32,7 @@ pub struct CompiledPolicy {
     pub policy: Result<RootPolicy, String>,
 }
 
+/// The subjects, repair steps and runbooks that root may act on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RootPolicy {
     /// The digest of the whole policy, in hex. Each action request carries the digest of the policy under which it was
@@ -51,6 +52,7 @@ impl RootPolicy {
     }
 }
 
+/// A runbook's commands and time limits, as root needs them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Runbook {
     pub name: String,
@@ -74,24 +76,26 @@ pub struct Runbook {
 impl Runbook {
     /// The systemd instance name, `NAME.run` or `NAME.undo`. It cannot collide with a ladder step's instance name,
     /// which ends in a number.
-    pub(crate) fn instance_name(&self, undo: bool) -> String {
-        format!("{}.{}", self.name, if undo { "undo" } else { "run" })
+    pub(crate) fn instance_name(&self, is_undo: bool) -> String {
+        format!("{}.{}", self.name, if is_undo { "undo" } else { "run" })
     }
 
     /// The systemd units of the step and of the undo.
     pub fn unit_names(&self) -> [String; 2] {
-        [self.unit_name(false), self.unit_name(true)]
+        [false, true].map(|is_undo| self.unit_name(is_undo))
     }
 
-    pub(crate) fn unit_name(&self, undo: bool) -> String {
+    /// The systemd unit in which the runbook's step or undo runs.
+    pub(crate) fn unit_name(&self, is_undo: bool) -> String {
         format!(
             "zeta-bft-{}@{}.service",
             if self.as_persona { "user-rung" } else { "runbook" },
-            self.instance_name(undo)
+            self.instance_name(is_undo)
         )
     }
 }
 
+/// A watched unit and its ladder of repair steps, as root needs them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subject {
     #[serde(with = "subject_name")]

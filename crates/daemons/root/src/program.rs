@@ -129,12 +129,13 @@ fn run_save_config(paths: &Paths, flags: &[&str]) -> io::Result<Vec<u8>> {
     let mut command = Command::new(main_program_path()?);
     command.arg("save-config").args(flags).env_clear().envs(paths.dir().map(|dir| ("ZETA_BFT_DIR", dir)));
     let output = command.stdin(Stdio::null()).output();
-    let failed = |why: String| io::Error::other(format!("{} save-config: {why}", command.get_program().display()));
-    let output = output.map_err(|error| failed(error.to_string()))?;
+    let command_error =
+        |why: String| io::Error::other(format!("{} save-config: {why}", command.get_program().display()));
+    let output = output.map_err(|error| command_error(error.to_string()))?;
     match String::from_utf8_lossy(&output.stderr).trim() {
         "" if output.status.success() => Ok(output.stdout),
-        "" => Err(failed(output.status.to_string())),
-        error => Err(failed(error.to_owned())),
+        "" => Err(command_error(output.status.to_string())),
+        error => Err(command_error(error.to_owned())),
     }
 }
 
@@ -165,7 +166,7 @@ pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> 
         warden.ok_or_else(|| RootFailure::new(format!("user {WARDEN} does not exist"), "run systemd-sysusers"))?;
 
     runtime::block_on(async {
-        let shutdown = runtime::wait_for_stop_signal()?;
+        let shutdown = runtime::stop_signal()?;
         let listener = executor::take_activation_socket()?;
         notify(&[NotifyState::Ready]);
         tokio::select! {
@@ -178,20 +179,26 @@ pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> 
     })?
 }
 
-/// Runs one repair step, prints its output and saves the output for the receipt. `program` is the path of the
-/// `zeta-bft` executable, which is needed if the step is a rollback.
-pub fn run_step(store: &PolicyStore, program: &Path, instance: &str, persona_only: bool) -> Result<(), RootFailure> {
+/// Runs one repair step, prints its output and saves the output for the receipt. `main_program` is the path of the
+/// `zeta-bft` executable, which is needed if the step is a rollback. With `persona_only`, a step that does not run as a
+/// persona is refused.
+pub fn run_step(
+    store: &PolicyStore,
+    main_program: &Path,
+    instance: &str,
+    persona_only: bool,
+) -> Result<(), RootFailure> {
     if instance.contains('/') || ["", ".", ".."].contains(&instance) {
         return Err(RungError::Unknown(instance.into()).into());
     }
     // Remove the previous output first, so that the receipt cannot quote it if anything below fails.
-    let file = store.paths.rung_output(instance);
-    warn_on_error("cannot remove the previous output", &file, files::remove(&file));
+    let output_file = store.paths.rung_output(instance);
+    warn_on_error("cannot remove the previous output", &output_file, files::remove(&output_file));
 
     let policy = require_policy(store.recompile())?;
     let task = RunbookTask::find(&policy, instance);
     let is_persona_step = task.as_ref().is_some_and(|task| task.runbook.as_persona)
-        || step::find_by_instance(&policy, instance)
+        || step::find_step_by_instance(&policy, instance)
             .is_some_and(|(_, step)| PersonaStep::from_action(&step.action).is_some());
     if persona_only && !is_persona_step {
         return Err(format!("rung `{instance}` is not a step that runs as a persona").into());
@@ -199,7 +206,7 @@ pub fn run_step(store: &PolicyStore, program: &Path, instance: &str, persona_onl
 
     let result = match task {
         Some(task) => runtime::block_on(task.carry_out(&store.paths))?,
-        None => match runtime::block_on(step::carry_out(&policy, &store.paths, program, instance))? {
+        None => match runtime::block_on(step::carry_out(&policy, &store.paths, main_program, instance))? {
             Err(unknown @ RungError::Unknown(_)) => return Err(unknown.into()),
             result => result.map_err(|error| error.to_string()),
         },
@@ -212,7 +219,7 @@ pub fn run_step(store: &PolicyStore, program: &Path, instance: &str, persona_onl
         output.retain(|c| c == '\n' || c == '\t' || !c.is_control());
     }
     let _ = write!(io::stdout(), "{output}").and_then(|()| io::stdout().flush());
-    warn_on_error("the step ran, but its output cannot be saved", &file, save_output(&file, &output));
+    warn_on_error("the step ran, but its output cannot be saved", &output_file, save_output(&output_file, &output));
 
     if has_succeeded { Ok(()) } else { Err(output.into()) }
 }
@@ -227,8 +234,8 @@ fn save_output(file: &Path, output: &str) -> io::Result<()> {
 
 /// Prints any error in `result` as a warning, because a step must not fail just because its output cannot be saved, for
 /// example when `/run` is full.
-fn warn_on_error(what: &str, file: &Path, result: io::Result<()>) {
+fn warn_on_error(message: &str, file: &Path, result: io::Result<()>) {
     if let Err(error) = result {
-        let _ = writeln!(io::stderr(), "warning: {what}: {}: {error}", file.display());
+        let _ = writeln!(io::stderr(), "warning: {message}: {}: {error}", file.display());
     }
 }

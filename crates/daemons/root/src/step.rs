@@ -24,7 +24,7 @@ pub use aside::{AsideTarget, MoveOrCopy, copy_file, move_file};
 
 /// The most bytes of a command's output that an error quotes. A receipt keeps only the error's first 4 KiB, and must
 /// not lose the output's last line.
-const QUOTED_MAX: usize = 3072;
+const MAX_QUOTED_BYTES: usize = 3072;
 
 /// Why a repair step failed.
 #[derive(Debug, thiserror::Error)]
@@ -95,7 +95,10 @@ pub fn describe_exit(code: Option<i32>, signal: Option<i32>) -> String {
 }
 
 /// Finds the repair step with this instance name, among the steps that run in a systemd unit of their own.
-pub(super) fn find_by_instance<'a>(policy: &'a RootPolicy, instance: &str) -> Option<(&'a Subject, &'a RungPolicy)> {
+pub(super) fn find_step_by_instance<'a>(
+    policy: &'a RootPolicy,
+    instance: &str,
+) -> Option<(&'a Subject, &'a RungPolicy)> {
     policy.subjects.iter().find_map(|subject| {
         let number =
             (0..subject.ladder.len()).find(|number| steps::instance_name(&subject.name, *number) == instance)?;
@@ -114,10 +117,11 @@ pub async fn carry_out(
     program: &Path,
     instance: &str,
 ) -> Result<String, RungError> {
-    let (subject, rung) = find_by_instance(policy, instance).ok_or_else(|| RungError::Unknown(instance.to_owned()))?;
-    let grounds = AllowedDirectories { state: paths.state(), k3s: &subject.k3s_data };
+    let (subject, rung) =
+        find_step_by_instance(policy, instance).ok_or_else(|| RungError::Unknown(instance.to_owned()))?;
+    let allowed = AllowedDirectories { state: paths.state(), k3s: &subject.k3s_data };
     // Repeat the check for forbidden commands and paths, because the operator may never have run `check-config`.
-    never::check_step(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
+    never::check_step(rung, allowed).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
 
     if let Some(step) = PersonaStep::from_action(&rung.action) {
         let mut command = persona::build_command(step, subject.name.as_str(), program, paths.dir());
@@ -135,12 +139,12 @@ pub async fn carry_out(
             // Check that only root can change the program. Skip this with `--dir`, where the configuration belongs to
             // the calling user and there is no privilege to protect.
             if ServiceManager::for_paths(paths) == ServiceManager::Systemd && rustix::process::geteuid().is_root() {
-                check_argv(&FileSystemView::this(), argv)?;
+                check_root_may_run(&FileSystemView::this(), argv)?;
             }
             run_with_limit(plain_command(argv)?, *limit).await
         }
-        Action::MoveAside { path } => aside::put_aside(grounds, path, AsideMode::Move),
-        Action::CopyAside { path } => aside::put_aside(grounds, path, AsideMode::Copy),
+        Action::MoveAside { path } => aside::put_aside(allowed, path, AsideMode::Move),
+        Action::CopyAside { path } => aside::put_aside(allowed, path, AsideMode::Copy),
         Action::Restart
         | Action::ResetFailed
         | Action::Stop
@@ -183,15 +187,16 @@ async fn run_with_limit(command: Command, limit: Duration) -> Result<String, Run
 }
 
 /// Checks that root may run `argv`: no other user can modify the program, or a file that it names.
-pub fn check_argv(node: &FileSystemView, argv: &[String]) -> Result<(), RungError> {
+pub fn check_root_may_run(file_system: &FileSystemView, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
-    trusted_command::check_only_root_can_change(node, program, arguments)
-        .map_err(|UntrustedFile { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
+    trusted_command::check_only_root_can_change(file_system, program, arguments).map_err(
+        |UntrustedFile { program, offending_path: step, why, fix }| RungError::NotRoots { program, step, why, fix },
+    )
 }
 
-/// The end of a command's output, at most [`QUOTED_MAX`] bytes long.
+/// The end of a command's output, at most [`MAX_QUOTED_BYTES`] bytes long.
 fn output_tail(output: &str) -> &str {
-    match output.len().saturating_sub(QUOTED_MAX) {
+    match output.len().saturating_sub(MAX_QUOTED_BYTES) {
         0 => output,
         surplus => zeta_bft_host::text::drop_partial_start(&output[output.ceil_char_boundary(surplus)..]),
     }

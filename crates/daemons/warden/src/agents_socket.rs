@@ -44,6 +44,7 @@ const REQUESTS_PER_SECOND: u32 = 2;
 /// Burst size for nonce and session requests.
 const REQUEST_BURST: u32 = 40;
 
+/// The gRPC service through which agents and wrappers reach the warden.
 pub struct AgentsSocket<B> {
     backend: Arc<B>,
     policy: Arc<Policy>,
@@ -68,18 +69,18 @@ struct UnitRateLimiters {
 
 impl RateLimiters {
     /// Charges one message to the unit's rate limiter that `select` picks. Returns whether it is within the limit.
-    fn admits(&self, unit: &SubjectName, select: impl FnOnce(&mut UnitRateLimiters) -> &mut TokenBucket) -> bool {
-        let mut allowances = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let allowance = allowances.entry(unit.clone()).or_insert_with(|| UnitRateLimiters {
+    fn try_admit(&self, unit: &SubjectName, select: impl FnOnce(&mut UnitRateLimiters) -> &mut TokenBucket) -> bool {
+        let mut limiters_by_unit = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let limiters = limiters_by_unit.entry(unit.clone()).or_insert_with(|| UnitRateLimiters {
             answers: TokenBucket::new(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND),
             requests: TokenBucket::new(REQUESTS_PER_SECOND, REQUEST_BURST),
             statements: TokenBucket::for_statements(),
         });
-        select(allowance).admit(clock::now())
+        select(limiters).admit(clock::now())
     }
 
-    fn admits_answer(&self, unit: &SubjectName) -> bool {
-        self.admits(unit, |allowance| &mut allowance.answers)
+    fn try_admit_answer(&self, unit: &SubjectName) -> bool {
+        self.try_admit(unit, |limiters| &mut limiters.answers)
     }
 }
 
@@ -101,10 +102,12 @@ impl<B: Backend> AgentsSocket<B> {
     /// are not agents are refused here, so that they cannot fill the event loop's small queue.
     async fn collect_peer_facts(&self, peer: PeerProcess) -> Result<PeerFacts, Status> {
         let before = self.require_agent(peer).await?;
-        if !self.allowances.admits(&before.subject, |allowance| &mut allowance.requests) {
+        if !self.allowances.try_admit(&before.subject, |limiters| &mut limiters.requests) {
             self.count_rejection(Rejection::RateLimited);
             return Err(Status::resource_exhausted(format!("too many requests from {}", before.subject)));
         }
+
+        // Look the unit up again, so that the core can detect a restart in between.
         let after = self.look_up_unit(peer).await?;
         Ok(PeerFacts { uid: peer.uid, pid: peer.pid, before: Some(before), after })
     }
@@ -148,9 +151,9 @@ impl<B: Backend> AgentsSocket<B> {
         superseded
     }
 
-    /// Whether the unit's rate limit allows one more statement.
-    fn admits_statement(&self, unit: &SubjectName) -> bool {
-        self.allowances.admits(unit, |allowance| &mut allowance.statements)
+    /// Charges one statement to the unit's rate limit, and returns whether it is within the limit.
+    fn try_admit_statement(&self, unit: &SubjectName) -> bool {
+        self.allowances.try_admit(unit, |limiters| &mut limiters.statements)
     }
 
     fn count_rejection(&self, reason: Rejection) {
@@ -158,9 +161,9 @@ impl<B: Backend> AgentsSocket<B> {
     }
 
     /// Parses an agent's submission and queues it for the engine. A malformed one is counted and dropped.
-    async fn enqueue(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
+    async fn enqueue_submission(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
         match parse_submission(submission) {
-            Ok(WardenInput::Submitted(vote)) if InboxLane::of(&vote) == InboxLane::Vote => {
+            Ok(WardenInput::StatementSubmitted(vote)) if InboxLane::of(&vote) == InboxLane::Vote => {
                 self.mailbox.vote(vote).await
             }
             Ok(input) => self.mailbox.submit(input).await,
@@ -175,9 +178,9 @@ impl<B: Backend> AgentsSocket<B> {
 
 fn parse_submission(submission: Option<Submission>) -> Result<WardenInput, DecodeError> {
     Ok(match submission.ok_or(DecodeError::Missing("submission"))? {
-        Submission::Statement(statement) => WardenInput::Submitted(statement.try_into()?),
+        Submission::Statement(statement) => WardenInput::StatementSubmitted(statement.try_into()?),
         Submission::Proof(proof) => WardenInput::ProofSubmitted(proof.try_into()?),
-        Submission::Receipt(receipt) => WardenInput::ReceiptShown(receipt.try_into()?),
+        Submission::Receipt(receipt) => WardenInput::SavedReceiptSubmitted(receipt.try_into()?),
     })
 }
 
@@ -212,7 +215,7 @@ impl<B: Backend> AgentsSocket<B> {
         let mut stream = request.into_inner();
 
         // Opening the stream counts as one message against the rate limit.
-        if !self.admits_statement(&unit) {
+        if !self.try_admit_statement(&unit) {
             tokio::time::sleep(RATE_LIMIT_PAUSE).await;
         }
 
@@ -223,8 +226,8 @@ impl<B: Backend> AgentsSocket<B> {
                 message = stream.try_next() => message?,
             };
             let Some(message) = message else { return Ok(Response::new(v1::SubmitResponse {})) };
-            if self.admits_statement(&unit) {
-                self.enqueue(message.submission).await?;
+            if self.try_admit_statement(&unit) {
+                self.enqueue_submission(message.submission).await?;
             } else {
                 self.count_rejection(Rejection::RateLimited);
                 tracing::debug!(%unit, "too many statements");
@@ -238,19 +241,19 @@ impl<B: Backend> AgentsSocket<B> {
         &self,
         request: Request<impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin + Send + 'static>,
     ) -> Result<Response<ReplyStream<v1::ChallengeRequest>>, Status> {
-        let from = calling_process(&request)?;
-        let unit = self.require_main_process(from).await?.subject;
+        let caller = calling_process(&request)?;
+        let unit = self.require_main_process(caller).await?.subject;
         // Opening the stream counts as one message against the rate limit.
-        if !self.allowances.admits_answer(&unit) {
+        if !self.allowances.try_admit_answer(&unit) {
             tokio::time::sleep(RATE_LIMIT_PAUSE).await;
         }
 
-        let challenges = self.mailbox.open_line(from.pid).await?;
+        let challenges = self.mailbox.open_line(caller.pid).await?;
         let allowances = Arc::clone(&self.allowances);
-        tokio::spawn(forward_answers(request.into_inner(), from.pid, self.mailbox.clone(), move || {
-            allowances.admits_answer(&unit)
+        tokio::spawn(forward_answers(request.into_inner(), caller.pid, self.mailbox.clone(), move || {
+            allowances.try_admit_answer(&unit)
         }));
-        Ok(Response::new(Box::pin(challenge_stream(challenges, from.pid, self.mailbox.clone()))))
+        Ok(Response::new(Box::pin(challenge_stream(challenges, caller.pid, self.mailbox.clone()))))
     }
 }
 
@@ -268,11 +271,11 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         &self,
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let from = calling_process(&request)?;
+        let caller = calling_process(&request)?;
         let request =
             request.into_inner().request.ok_or_else(|| Status::invalid_argument("the session request is missing"))?;
         let request = Envelope::try_from(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let peer = self.collect_peer_facts(from).await?;
+        let peer = self.collect_peer_facts(caller).await?;
         match self.mailbox.request(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
             WardenAnswer::Session(session) => {
                 Ok(Response::new(v1::OpenSessionResponse { session: Some((&session).into()) }))
@@ -328,10 +331,10 @@ async fn forward_answers(
     mut replies: impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin,
     pid: u32,
     mailbox: Mailbox,
-    admits: impl Fn() -> bool,
+    is_within_rate_limit: impl Fn() -> bool,
 ) {
     while let Ok(Some(reply)) = replies.try_next().await {
-        if !admits() {
+        if !is_within_rate_limit() {
             tokio::time::sleep(RATE_LIMIT_PAUSE).await;
             continue;
         }
@@ -356,7 +359,7 @@ mod tests {
         assert!(inbox.answers.try_recv().is_err(), "the challenge is not sent yet");
         assert_eq!(asked.next().await.unwrap().unwrap().nonce, [5; 16]);
         let told = inbox.answers.try_recv().unwrap();
-        assert!(matches!(told, WardenInput::ChallengeLeft { pid: 7, nonce } if nonce == Nonce([5; 16])), "{told:?}");
+        assert!(matches!(told, WardenInput::ChallengeSent { pid: 7, nonce } if nonce == Nonce([5; 16])), "{told:?}");
     }
 
     #[test]
@@ -364,10 +367,10 @@ mod tests {
         let allowances = RateLimiters::default();
         let otto = SubjectName::new("otto").unwrap();
         let begun = clock::now();
-        let admitted = (0..1000).filter(|_| allowances.admits_answer(&otto)).count();
+        let admitted = (0..1000).filter(|_| allowances.try_admit_answer(&otto)).count();
         let seconds = usize::try_from(clock::now().saturating_since(begun).as_secs()).unwrap() + 1;
         let most = usize::try_from(ANSWERS_PER_SECOND).unwrap() * (seconds + 1);
         assert!(admitted <= most, "{admitted} answers in {seconds} s");
-        assert!(allowances.admits_answer(&SubjectName::new("vera").unwrap()), "other units are unaffected");
+        assert!(allowances.try_admit_answer(&SubjectName::new("vera").unwrap()), "other units are unaffected");
     }
 }

@@ -59,7 +59,7 @@ impl Timelines {
     pub fn on_event(&mut self, wall_ms: u64, event: &WardenEvent) {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
-                self.add_change(subject, wall_ms, (*from, *to), *episode, reason);
+                self.add_state_change(subject, wall_ms, (*from, *to), *episode, reason);
             }
             other => self.record_event(wall_ms, &current_event(other), None),
         }

@@ -18,25 +18,27 @@ pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAM
 
 /// Starts the coordinator if there is a `[diagnosis]` table. Otherwise the returned channel is closed.
 pub(super) fn start_coordinator(
-    node: &WardenSettings,
+    settings: &WardenSettings,
     committee: Committee,
     mailbox: Mailbox,
     pager: Pager,
     tasks: &mut JoinSet<()>,
 ) -> mpsc::UnboundedSender<CoordinatorInput> {
     let (sender, inputs) = mpsc::unbounded_channel();
-    let Some(settings) = node.diagnosis.clone() else {
-        zeta_bft_diagnosis::store::withdraw(&node.paths);
+    let Some(diagnosis) = settings.diagnosis.clone() else {
+        zeta_bft_diagnosis::store::remove_published_files(&settings.paths);
         return sender;
     };
 
-    let overview = move || {
+    let fetch_overview = move || {
         let committee = committee.clone();
         let mailbox = mailbox.clone();
         let tracker = mailbox.tracker.clone();
-        async move { mailbox.look(move |facts| committee.overview(facts, &tracker, None)).await.ok() }
+        async move { mailbox.look(move |snapshot| committee.overview(snapshot, &tracker, None)).await.ok() }
     };
-    tasks.spawn(DiagnosisCoordinator { paths: node.paths.clone(), settings, pager, inputs }.run(overview));
+    tasks.spawn(
+        DiagnosisCoordinator { paths: settings.paths.clone(), settings: diagnosis, pager, inputs }.run(fetch_overview),
+    );
     sender
 }
 
@@ -73,6 +75,7 @@ impl DiagnosisService for DiagnosisSocket {
         Ok(Response::new(v1::ReportResponse {}))
     }
 
+    /// Starts a diagnosis of a subject at the operator's request, and returns its id.
     async fn start(&self, request: Request<v1::StartRequest>) -> Result<Response<v1::StartResponse>, Status> {
         let AllowedCallers::Operator(operators) = &self.callers else {
             return Err(Status::permission_denied("a question needs the operator socket"));

@@ -4,7 +4,7 @@
 //! [`WardenInput::Synced`]. Slow work (reading a unit, repairing) runs in separate tasks, and its result
 //! returns as an input.
 
-use super::forecasts::Forecasts;
+use super::forecasts::K3sForecasts;
 use super::inspect_socket::Committee;
 use super::journal_thread::{JournalThread, PendingRecord};
 use super::mailbox::{EngineCall, Inbox, WardenSnapshot};
@@ -71,24 +71,25 @@ pub(super) struct EngineParts<B> {
     /// Bytes that may still be written before the warden restarts to compact the journal.
     pub(super) bytes_until_compaction: u64,
     pub(super) receipts: Receipts,
-    pub(super) durable: JournalHead,
+    pub(super) synced_head: JournalHead,
     pub(super) metrics: WardenMetrics,
     pub(super) health: DaemonHealth,
     /// The channel on which the journal thread and spawned tasks return their results.
-    pub(super) returns: (mpsc::UnboundedSender<WardenInput>, mpsc::UnboundedReceiver<WardenInput>),
+    pub(super) task_results: (mpsc::UnboundedSender<WardenInput>, mpsc::UnboundedReceiver<WardenInput>),
     /// Processes whose calls the warden recently refused. They may have missed a challenge, so their silence is no
     /// evidence of a hang.
-    pub(super) refusals: RefusedProcesses,
+    pub(super) refused_processes: RefusedProcesses,
     pub(super) tracker: ProblemTracker,
-    pub(super) forecasts: Forecasts,
+    pub(super) forecasts: K3sForecasts,
     pub(super) outages: OutageKeeper,
 }
 
+/// The warden's event loop. It owns the protocol core, feeds it inputs and carries out its effects.
 pub(super) struct Engine<B> {
     core: Warden<Proto>,
     parts: EngineParts<B>,
     /// The records among the effects that are being carried out. They go to the journal thread together.
-    unwritten: Vec<PendingRecord>,
+    unwritten_records: Vec<PendingRecord>,
     /// The repairs whose result has not arrived yet.
     actions: JoinSet<(Attempt, Result<ActReport, BackendError>)>,
     subscribers: Subscribers,
@@ -96,17 +97,17 @@ pub(super) struct Engine<B> {
     /// The event in the newest receipt, if that receipt is about a runbook.
     runbook_event: Option<RunbookEventKind>,
     /// The callers that wait for an answer from the core.
-    waiting: BTreeMap<ReplyTo, oneshot::Sender<WardenAnswer>>,
+    waiting_callers: BTreeMap<ReplyTo, oneshot::Sender<WardenAnswer>>,
     suspend: SuspendWatch,
     /// The sequence number of the journal record of this warden's start, until that record is on disk.
-    boot_record: Option<u64>,
+    unsynced_boot_seq: Option<u64>,
     /// Whether the journal record of this warden's start has been synced to disk.
-    booted: bool,
+    is_boot_record_synced: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
-    seen: BTreeSet<SubjectName>,
+    subjects_with_unit_state: BTreeSet<SubjectName>,
     is_executor_down: bool,
-    /// When the gauges were last updated.
-    gauges_at: Timestamp,
+    /// When the gauges, the status line and the pager were last updated.
+    status_published_at: Timestamp,
     /// When the core last got an input.
     stepped_at: Timestamp,
     /// The same moment in Unix milliseconds, which is the time of that step's receipts.
@@ -115,7 +116,7 @@ pub(super) struct Engine<B> {
     has_changed: bool,
     notified_at: Timestamp,
     /// Episode updates to the agents are delayed while a repair starts. This is the deadline for sending them.
-    episodes_due: Option<Timestamp>,
+    release_episodes_at: Option<Timestamp>,
 }
 
 impl<B: Backend> Engine<B> {
@@ -125,24 +126,24 @@ impl<B: Backend> Engine<B> {
             core,
             timelines: Timelines::new(parts.committee.policy.subjects.keys().cloned()),
             parts,
-            unwritten: Vec::new(),
+            unwritten_records: Vec::new(),
             actions: JoinSet::new(),
             subscribers: Subscribers::default(),
-            waiting: BTreeMap::new(),
+            waiting_callers: BTreeMap::new(),
             suspend: SuspendWatch::begin(),
-            boot_record: None,
+            unsynced_boot_seq: None,
             runbook_event: None,
-            booted: false,
-            seen: BTreeSet::new(),
+            is_boot_record_synced: false,
+            subjects_with_unit_state: BTreeSet::new(),
             is_executor_down: false,
-            gauges_at: Timestamp::ZERO,
+            status_published_at: Timestamp::ZERO,
             stepped_at: clock::now(),
             stepped_ms: clock::unix_ms(),
             has_changed: true,
             notified_at: Timestamp::ZERO,
-            episodes_due: None,
+            release_episodes_at: None,
         };
-        for input in engine.carry_out_all(initial_effects) {
+        for input in engine.apply_effects(initial_effects) {
             engine.step(input);
         }
         engine
@@ -169,7 +170,7 @@ impl<B: Backend> Engine<B> {
             let input = tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
-                Some(input) = self.parts.returns.1.recv() => {
+                Some(input) = self.parts.task_results.1.recv() => {
                     earlier_inputs = take_answers_due_before(&input, &mut inbox.answers);
                     Some(input)
                 }
@@ -194,20 +195,20 @@ impl<B: Backend> Engine<B> {
                 }
             };
 
-            self.notice_resume();
+            self.report_resume_from_suspend();
             for input in earlier_inputs.into_iter().chain(input) {
                 self.step(input);
             }
-            self.step_when_due();
+            self.run_timer_if_due();
 
-            if self.episodes_due.take_if(|due| *due <= clock::now()).is_some() {
+            if self.release_episodes_at.take_if(|deadline| *deadline <= clock::now()).is_some() {
                 self.subscribers.release_episodes();
             }
             if std::mem::take(&mut self.has_changed)
                 || self.stepped_at.saturating_since(self.notified_at) >= REFRESH_INTERVAL
             {
                 self.notified_at = clock::now();
-                inbox.news.send_replace(());
+                inbox.state_changed.send_replace(());
                 self.record_health();
             }
             if self.parts.bytes_until_compaction == 0 && self.is_idle() {
@@ -230,7 +231,7 @@ impl<B: Backend> Engine<B> {
     }
 
     /// Tells the core about a suspend, before it sees the time that has passed.
-    fn notice_resume(&mut self) {
+    fn report_resume_from_suspend(&mut self) {
         if self.suspend.resumed() {
             info!("the node resumed from suspend");
             self.step(WardenInput::Resumed);
@@ -246,13 +247,13 @@ impl<B: Backend> Engine<B> {
 
     /// How long the engine may sleep before its next deadline.
     fn sleep_time(&self) -> Duration {
-        let due = self.core.next_deadline().into_iter().chain(self.episodes_due).min();
-        due.map_or(MAX_SLEEP, |at| at.saturating_since(clock::now())).clamp(MIN_SLEEP, MAX_SLEEP)
+        let deadline = self.core.next_deadline().into_iter().chain(self.release_episodes_at).min();
+        deadline.map_or(MAX_SLEEP, |at| at.saturating_since(clock::now())).clamp(MIN_SLEEP, MAX_SLEEP)
     }
 
     /// Sends the core a timer input if one is due, so that a steady stream of inputs or queries cannot delay a deadline
     /// or a wall-clock update.
-    fn step_when_due(&mut self) {
+    fn run_timer_if_due(&mut self) {
         let now = clock::now();
         let has_deadline_passed = self.core.next_deadline().is_some_and(|at| at <= now);
         if has_deadline_passed || now.saturating_since(self.stepped_at) >= MAX_SLEEP {
@@ -262,12 +263,12 @@ impl<B: Backend> Engine<B> {
 
     /// Feeds `input` to the core and carries out the effects. Inputs that result from those at once are fed in turn.
     fn step(&mut self, input: WardenInput) {
-        let mut next = VecDeque::from([input]);
-        while let Some(input) = next.pop_front() {
+        let mut pending = VecDeque::from([input]);
+        while let Some(input) = pending.pop_front() {
             if let WardenInput::Synced(head) = &input {
                 self.on_synced(*head);
             }
-            if matches!(input, WardenInput::Acted { .. }) && self.episodes_due.take().is_some() {
+            if matches!(input, WardenInput::Acted { .. }) && self.release_episodes_at.take().is_some() {
                 self.subscribers.release_episodes();
             }
 
@@ -277,23 +278,24 @@ impl<B: Backend> Engine<B> {
             // The core acts on a stored input only with the next input, so add a timer. A unit's context needs none,
             // because the unit's state follows it.
             if input.is_only_stored() && !matches!(input, WardenInput::UnitContextRead { .. }) {
-                next.push_back(WardenInput::Timer);
+                pending.push_back(WardenInput::Timer);
             }
 
-            let is_routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
-            let news_before = self.core.status_version();
+            let is_routine = matches!(input, WardenInput::StatementSubmitted(_) | WardenInput::Timer);
+            let version_before = self.core.status_version();
             let effects = self.core.step(self.stepped_at, self.stepped_ms, input);
-            self.has_changed |= !is_routine || !effects.is_empty() || news_before != self.core.status_version();
-            next.extend(self.carry_out_all(effects));
+            self.has_changed |= !is_routine || !effects.is_empty() || version_before != self.core.status_version();
+            pending.extend(self.apply_effects(effects));
         }
     }
 
-    /// Replaces the CPU reading that would declare a process hung, if the warden has refused that process's connection.
+    /// Replaces the CPU reading that would declare a process hung with `ChallengeUnanswerable`, if that process has no
+    /// challenge stream because the warden has refused its connection. Any other input is returned unchanged.
     fn excuse_if_refused(&self, input: WardenInput) -> WardenInput {
         if let WardenInput::CpuRead { nonce, .. } = input
-            && let Some((_, pid)) = self.core.silent_process(nonce)
+            && let Some((_, pid)) = self.core.timed_out_challenge_target(nonce)
             && !self.subscribers.has_challenge_stream(pid)
-            && self.parts.refusals.includes(pid, self.stepped_at)
+            && self.parts.refused_processes.was_refused_recently(pid, self.stepped_at)
         {
             return WardenInput::ChallengeUnanswerable { nonce };
         }
@@ -302,10 +304,10 @@ impl<B: Backend> Engine<B> {
 
     /// Notes that the journal is on disk up to `head`. The warden becomes ready once that includes its boot record.
     fn on_synced(&mut self, head: JournalHead) {
-        self.parts.durable = head;
-        if self.boot_record.is_some_and(|seq| seq <= head.seq) {
-            self.boot_record = None;
-            self.booted = true;
+        self.parts.synced_head = head;
+        if self.unsynced_boot_seq.is_some_and(|seq| seq <= head.seq) {
+            self.unsynced_boot_seq = None;
+            self.is_boot_record_synced = true;
             self.update_readiness();
             notify(&[sd_notify::NotifyState::Ready]);
             info!(seq = head.seq, "warden ready");
@@ -314,8 +316,12 @@ impl<B: Backend> Engine<B> {
 
     /// Notes whether the state of the subject's unit is known, and updates `/ready` if that has changed.
     fn track_unit(&mut self, subject: &SubjectName, is_known: bool) {
-        let changed = if is_known { self.seen.insert(subject.clone()) } else { self.seen.remove(subject) };
-        if changed && self.booted {
+        let changed = if is_known {
+            self.subjects_with_unit_state.insert(subject.clone())
+        } else {
+            self.subjects_with_unit_state.remove(subject)
+        };
+        if changed && self.is_boot_record_synced {
             self.update_readiness();
         }
     }
@@ -324,7 +330,7 @@ impl<B: Backend> Engine<B> {
     fn update_readiness(&self) {
         if let Some(text) = self.core.journal_trouble() {
             self.parts.health.not_ready(text);
-        } else if self.seen.is_empty() {
+        } else if self.subjects_with_unit_state.is_empty() {
             self.parts.health.not_ready("no unit state from the service manager; repairs wait for it");
         } else {
             self.parts.health.ready();
@@ -333,16 +339,17 @@ impl<B: Backend> Engine<B> {
 
     /// Carries out the effects in order, and sends their records to the journal as one batch. Returns the inputs that
     /// are available at once.
-    fn carry_out_all(&mut self, effects: Vec<WardenEffect>) -> Vec<WardenInput> {
-        let inputs = effects.into_iter().filter_map(|effect| self.carry_out(effect)).collect();
+    fn apply_effects(&mut self, effects: Vec<WardenEffect>) -> Vec<WardenInput> {
+        let inputs = effects.into_iter().filter_map(|effect| self.apply_effect(effect)).collect();
         if let Some(journal) = &self.parts.journal {
-            journal.append_all(std::mem::take(&mut self.unwritten));
+            journal.append_all(std::mem::take(&mut self.unwritten_records));
         }
         inputs
     }
 
-    /// Carries out an effect. Returns the resulting input, if it is available at once.
-    fn carry_out(&mut self, effect: WardenEffect) -> Option<WardenInput> {
+    /// Carries out an effect. Returns the resulting input, if it is available at once. Slow work is spawned, and its
+    /// result arrives later.
+    fn apply_effect(&mut self, effect: WardenEffect) -> Option<WardenInput> {
         match effect {
             WardenEffect::Append { seq, previous, record, encoded } => {
                 self.queue_record(PendingRecord { seq, previous, encoded }, &record)
@@ -352,9 +359,9 @@ impl<B: Backend> Engine<B> {
                 self.subscribers.publish_receipt(&receipt);
                 self.parts.receipts.insert(receipt);
             }
-            WardenEffect::Show(statement) => self.subscribers.show(&statement),
+            WardenEffect::ForwardStatement(statement) => self.subscribers.show(&statement),
             WardenEffect::Reply { to, answer } => {
-                if let Some(caller) = self.waiting.remove(&to) {
+                if let Some(caller) = self.waiting_callers.remove(&to) {
                     // Ignore the error if the caller has disconnected.
                     let _ = caller.send(answer);
                 }
@@ -392,10 +399,10 @@ impl<B: Backend> Engine<B> {
 
     /// Adds a record to the next batch for the journal. A receipt also updates the receipts in memory and, for a
     /// runbook, the timeline and the record of outages.
-    fn queue_record(&mut self, append: PendingRecord, record: &Record) {
-        let seq = append.seq;
+    fn queue_record(&mut self, pending: PendingRecord, record: &Record) {
+        let seq = pending.seq;
         match record {
-            Record::Boot { .. } => self.boot_record = Some(seq),
+            Record::Boot { .. } => self.unsynced_boot_seq = Some(seq),
             Record::Receipt(receipt) => {
                 self.parts.receipts.insert(receipt.clone());
                 let runbook = RunbookRecord::new(receipt, None);
@@ -417,10 +424,11 @@ impl<B: Backend> Engine<B> {
             return;
         }
         self.parts.bytes_until_compaction =
-            self.parts.bytes_until_compaction.saturating_sub(append.encoded.len() as u64);
-        self.unwritten.push(append);
+            self.parts.bytes_until_compaction.saturating_sub(pending.encoded.len() as u64);
+        self.unwritten_records.push(pending);
     }
 
+    /// Starts the permitted repair in a task of `actions`, which logs a failure and returns the result.
     fn spawn_action(&mut self, permit: ActionPermit) {
         let attempt = permit.attempt();
         let subject = permit.subject().clone();
@@ -452,15 +460,15 @@ impl<B: Backend> Engine<B> {
         }
 
         self.parts.metrics.record_event(event);
-        self.parts.tracker.on_event(event);
-        let step = self.finished_step(event);
+        self.parts.tracker.update_repair_results(event);
+        let step = self.finished_step_entry(event);
         self.timelines.record_event(clock::unix_ms(), event, step.as_ref().map(|step| step.action.as_str()));
         if let (WardenEvent::Repaired { outcome, .. }, Some(step)) = (event, &step) {
             let recorder = &mut self.parts.outages.recorder;
             recorder.add_repair(self.stepped_ms, &step.subject, &step.action, *outcome, Some(&step.episode));
         }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
-            self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
+            self.release_episodes_at.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
         }
 
@@ -491,7 +499,7 @@ impl<B: Backend> Engine<B> {
 
     /// The history entry of the step whose end `event` reports, with the step's display name. It is the subject's
     /// newest receipt, because the core appends that just before the event.
-    fn finished_step(&self, event: &WardenEvent) -> Option<HistoryEntry> {
+    fn finished_step_entry(&self, event: &WardenEvent) -> Option<HistoryEntry> {
         let WardenEvent::Repaired { subject, .. } = event else { return None };
         let entry = inspect::receipts::newest_entry(&self.parts.receipts, subject)?;
         Some(StepNames::new(&self.parts.committee.policy).with_display_name(entry))
@@ -499,7 +507,7 @@ impl<B: Backend> Engine<B> {
 
     /// Runs `work` in a task of its own, and feeds its result to the core.
     fn spawn_for_input(&self, work: impl Future<Output = WardenInput> + Send + 'static) {
-        let returns = self.parts.returns.0.clone();
+        let returns = self.parts.task_results.0.clone();
         tokio::spawn(async move {
             // If the engine has stopped, the result is lost. The next warden finds the unfinished repair in the
             // journal.
@@ -513,8 +521,8 @@ impl<B: Backend> Engine<B> {
             // Skip the request: its caller has timed out and does not expect it to take effect.
             EngineCall::Ask { answer, .. } if answer.is_closed() => {}
             EngineCall::Ask { to, input, answer } => {
-                self.waiting.retain(|_, caller| !caller.is_closed());
-                self.waiting.insert(to, answer);
+                self.waiting_callers.retain(|_, caller| !caller.is_closed());
+                self.waiting_callers.insert(to, answer);
                 return Some(input);
             }
             EngineCall::Query(query) => {
@@ -524,7 +532,7 @@ impl<B: Backend> Engine<B> {
                     view: self.core.view(now),
                     now,
                     receipts: &self.parts.receipts,
-                    durable: self.parts.durable.seq,
+                    durable: self.parts.synced_head.seq,
                     timelines: &self.timelines,
                 });
             }
@@ -546,44 +554,45 @@ impl<B: Backend> Engine<B> {
         None
     }
 
-    /// Builds the problem list.
+    /// Updates the problem tracker from the core, and builds the node's status view and problem list.
     fn build_overview(&self, facts: &facts::WardenFacts) -> NodeOverview {
         let now = clock::now();
         let EngineParts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
-        tracker.set_unchecked(self.core.unchecked_subjects());
+        tracker.set_unchecked_subjects(self.core.unchecked_subjects());
         tracker.set_facts(facts.clone());
 
-        let background = committee.background(now);
+        let context = committee.view_context(now);
         let snapshot = self.core.view(now);
-        let view = inspect::view_without_status(&snapshot, background, |_| None);
-        tracker.overview(view, &snapshot, background, clock::unix_ms())
+        let view = inspect::view_without_status(&snapshot, context, |_| None);
+        tracker.overview(view, &snapshot, context, clock::unix_ms())
     }
 
-    /// Passes the problem list to the metrics, the unit's status line and the pager.
+    /// Passes the problem list to the metrics, the record of outages, the unit's status line and the pager. It does so
+    /// only after a change, and at most once per [`GAUGE_INTERVAL`]. Also tells the core when the executor is back.
     fn publish_status(&mut self) {
         let now = clock::now();
-        let is_unchanged = self.notified_at < self.gauges_at;
-        let is_too_soon = now.saturating_since(self.gauges_at) < GAUGE_INTERVAL;
+        let is_unchanged = self.notified_at < self.status_published_at;
+        let is_too_soon = now.saturating_since(self.status_published_at) < GAUGE_INTERVAL;
         if is_unchanged || is_too_soon {
             return;
         }
 
-        self.gauges_at = now;
-        if self.booted {
+        self.status_published_at = now;
+        if self.is_boot_record_synced {
             self.update_readiness();
         }
-        let facts = self.parts.forecasts.fresh_facts(&self.core, &self.parts.committee.roster);
+        let facts = self.parts.forecasts.reload_and_build_facts(&self.core, &self.parts.committee.roster);
         let overview = self.build_overview(&facts);
         self.parts.metrics.set_overview(&overview);
         self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
-        set_status(|| overview.status_line(facts.journal.is_some()));
+        set_status(|| overview.status_line(facts.journal_fault.is_some()));
 
         let is_down =
             overview.problems.iter().any(|problem| problem.kind == inspect::problems::ProblemKind::ExecutorDown);
         let was_down = std::mem::replace(&mut self.is_executor_down, is_down);
         if was_down && !is_down {
-            self.notice_resume();
+            self.report_resume_from_suspend();
             self.step(WardenInput::ExecutorReturned);
         }
 
@@ -600,14 +609,14 @@ impl<B: Backend> Engine<B> {
 /// Turns a repair's result into an input. Its text goes into receipts and pages, so it is masked here.
 fn action_result_to_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> WardenInput {
     let masked = |error: BackendError| mask_lines(&error.to_string());
-    let not_done = match result {
+    let action_error = match result {
         Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output: mask_lines(&output) },
         Err(error) if is_outcome_unknown(&error) => return WardenInput::ResultLost { attempt, why: masked(error) },
         Err(error @ BackendError::Untouched(_)) => ActionError::Untouched(masked(error)),
         Err(error @ BackendError::NotAsked(_)) => ActionError::NotAsked(masked(error)),
         Err(error) => ActionError::Failed(masked(error)),
     };
-    WardenInput::Acted { attempt, result: Err(not_done), output: String::new() }
+    WardenInput::Acted { attempt, result: Err(action_error), output: String::new() }
 }
 
 /// Dequeues the challenge answers that must be processed before `input`. This matters only for a CPU reading,

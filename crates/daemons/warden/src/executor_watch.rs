@@ -10,7 +10,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval after a bad sample.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The executor is failing after this many bad samples in a row. A single restart causes fewer.
-const BAD_SAMPLES: u32 = 4;
+const FAILING_AFTER_BAD_SAMPLES: u32 = 4;
 
 /// Samples the executor's unit periodically, and keeps `is_failing` up to date.
 pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bool>) {
@@ -18,10 +18,10 @@ pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bo
     let mut samples = ExecutorSamples::default();
 
     loop {
-        alarm.sleep_until_multiple(if samples.bad == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
+        alarm.sleep_until_multiple(if samples.bad_in_a_row == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
         if let Some(sample) = backend.sample_executor().await {
             samples.add(sample);
-            is_failing.send_replace(samples.bad >= BAD_SAMPLES);
+            is_failing.send_replace(samples.bad_in_a_row >= FAILING_AFTER_BAD_SAMPLES);
         }
     }
 }
@@ -30,7 +30,7 @@ pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bo
 struct ExecutorSamples {
     last: Option<ServiceSample>,
     /// The samples since the executor last showed that it works.
-    bad: u32,
+    bad_in_a_row: u32,
 }
 
 impl ExecutorSamples {
@@ -43,7 +43,7 @@ impl ExecutorSamples {
             ServiceSample::Running(_) => last.is_none_or(|last| last == sample),
             ServiceSample::Down => false,
         };
-        self.bad = if is_good { 0 } else { self.bad.saturating_add(1) };
+        self.bad_in_a_row = if is_good { 0 } else { self.bad_in_a_row.saturating_add(1) };
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
     fn is_failing(series: &[ServiceSample]) -> bool {
         let mut samples = ExecutorSamples::default();
         series.iter().for_each(|sample| samples.add(*sample));
-        samples.bad >= BAD_SAMPLES
+        samples.bad_in_a_row >= FAILING_AFTER_BAD_SAMPLES
     }
 
     #[test]

@@ -30,12 +30,12 @@ use zeta_bft_untrusted as untrusted;
 struct FleetSocket {
     user: &'static str,
     /// The uid of the fleet process; `None` if its user does not exist.
-    reporter: Option<u32>,
+    reporter_uid: Option<u32>,
     /// The uid, besides root, that may let a waiting repair proceed without the fleet's permission.
-    operator: Option<u32>,
+    operator_uid: Option<u32>,
     hold_file: PathBuf,
     /// The current content of `hold_file`.
-    saved: Mutex<v1::FleetHold>,
+    saved_hold: Mutex<v1::FleetHold>,
     mailbox: Mailbox,
 }
 
@@ -54,7 +54,8 @@ pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox)
     }
 
     let saved = Mutex::new(read_hold(&hold_file));
-    let socket = FleetSocket { user, reporter, operator: own_uid, hold_file, saved, mailbox };
+    let socket =
+        FleetSocket { user, reporter_uid: reporter, operator_uid: own_uid, hold_file, saved_hold: saved, mailbox };
     let routes = Routes::new(FleetGateServiceServer::new(socket));
     let mode = if own_uid.is_some() { 0o600 } else { 0o666 };
     serve(&fleet.socket, mode, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
@@ -82,6 +83,7 @@ fn read_hold(file: &Path) -> v1::FleetHold {
     })
 }
 
+/// Converts the fleet's hold record to the core's type, with its reason sanitised. `None` if the hold is off.
 fn active_hold(hold: &v1::FleetHold) -> Option<FleetHold> {
     if !hold.on {
         return None;
@@ -91,7 +93,7 @@ fn active_hold(hold: &v1::FleetHold) -> Option<FleetHold> {
 
 /// Whether the `reported` hold is older than the active `saved` one, and could end or shorten it. This happens when the
 /// fleet process has lost its state and etcd was restored from a backup.
-fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
+fn is_hold_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
     saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
 }
 
@@ -104,8 +106,8 @@ impl FleetSocket {
     /// Applies a fleet-wide hold on repairs, or its release, and saves it to disk. An outdated record is ignored.
     /// Returns the serial number of the record that is now on disk.
     async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, WardenStopping> {
-        let mut saved = self.saved.lock().await;
-        let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };
+        let mut saved = self.saved_hold.lock().await;
+        let Some(hold) = hold.filter(|hold| !is_hold_outdated(hold, &saved)) else { return Ok(saved.serial) };
         let applied = active_hold(&hold);
         self.mailbox.request(|reply| WardenInput::FleetHoldSet { hold: applied, reply }).await?;
 
@@ -127,17 +129,20 @@ impl FleetSocket {
 
 #[tonic::async_trait]
 impl FleetGateService for FleetSocket {
+    /// Passes the fleet process's hold, slot grant and alerts to the core, and replies with the state of the k3s
+    /// repair. Only the fleet's user may call this, and causes that are not fleet alerts are dropped.
     async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
-        if Some(calling_process(&request)?.uid) != self.reporter {
+        if Some(calling_process(&request)?.uid) != self.reporter_uid {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
         let v1::FleetReport { grant, hold, blocker, alerts, cleared, .. } = older_peers::read_request(request);
         let hold_serial = self.apply_hold(hold).await?;
 
-        let allowed = |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
-        let alert = |alert: &v1::FleetAlert| {
+        let parse_fleet_cause =
+            |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
+        let decode_alert = |alert: &v1::FleetAlert| {
             Some(FleetAlert {
-                cause: allowed(&alert.cause)?,
+                cause: parse_fleet_cause(&alert.cause)?,
                 text: untrusted::safe_line(&alert.text),
                 since_ms: alert.since_ms,
                 absences: alert.absences.iter().map(decode_absence).collect(),
@@ -149,8 +154,8 @@ impl FleetGateService for FleetSocket {
                 until: Timestamp::from_nanos(grant.until_ns),
             }),
             blocker: blocker.as_deref().map(untrusted::safe_line),
-            alerts: alerts.iter().filter_map(alert).collect(),
-            cleared: cleared.iter().filter_map(|cause| allowed(cause)).collect(),
+            alerts: alerts.iter().filter_map(decode_alert).collect(),
+            cleared: cleared.iter().filter_map(|cause| parse_fleet_cause(cause)).collect(),
         };
 
         let answer = self.mailbox.request(|reply| WardenInput::FleetReported { report, reply }).await?;
@@ -161,19 +166,20 @@ impl FleetGateService for FleetSocket {
             at_ns: status.at.as_nanos(),
             episode: status.episode.0,
             wants_slot: status.wants_slot,
-            acting: status.acting,
+            acting: status.is_repairing,
             last_restart: status.last_restart,
-            healthy: status.healthy,
+            healthy: status.is_healthy,
             hold_serial,
         }))
     }
 
+    /// Lets the waiting k3s repair go ahead without a fleet slot, on the operator's order.
     async fn r#override(
         &self,
         request: Request<v1::FleetOverrideRequest>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
         let uid = calling_process(&request)?.uid;
-        if uid != 0 && Some(uid) != self.operator {
+        if uid != 0 && Some(uid) != self.operator_uid {
             return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
         }
 
@@ -183,7 +189,7 @@ impl FleetGateService for FleetSocket {
         let seq = accepted_seq(answer)?;
 
         // Reply only once the override's record is on disk.
-        while self.mailbox.look(|facts| facts.durable).await? < seq {
+        while self.mailbox.look(|snapshot| snapshot.durable).await? < seq {
             changes.changed().await.map_err(|_| WardenStopping)?;
         }
 
@@ -211,8 +217,8 @@ mod tests {
             (record(6, true, Some(1)), false),
             (record(6, false, None), false),
         ] {
-            assert_eq!(is_outdated(&reported, &hold), outdated, "{reported:?}");
+            assert_eq!(is_hold_outdated(&reported, &hold), outdated, "{reported:?}");
         }
-        assert!(!is_outdated(&record(4, true, Some(1)), &record(5, false, None)));
+        assert!(!is_hold_outdated(&record(4, true, Some(1)), &record(5, false, None)));
     }
 }

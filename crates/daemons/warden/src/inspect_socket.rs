@@ -30,7 +30,7 @@ use zeta_bft_status::{self as inspect, ViewContext, receipts};
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of status updates queued for a client of the `Watch` stream. A slow client gets newer updates once it
 /// catches up.
-const WATCH_QUEUE: usize = 2;
+const WATCH_QUEUE_CAPACITY: usize = 2;
 
 /// Maximum bytes of receipts in a reply to `zeta-bft explain`, which must fit in one gRPC message. Older receipts are
 /// left out, but `zeta-bft history` shows them.
@@ -55,9 +55,9 @@ pub struct Committee {
 
 impl Committee {
     /// Borrows these settings in the form that the status crate needs to build a view at `now`.
-    pub(super) fn background(&self, now: Timestamp) -> ViewContext<'_> {
+    pub(super) fn view_context(&self, now: Timestamp) -> ViewContext<'_> {
         let Self { roster, policy, isolation, disk_trouble } = self;
-        ViewContext { roster, policy, isolation: *isolation, disk_trouble: *disk_trouble, now }
+        ViewContext { roster, policy, is_isolated: *isolation, has_disk_trouble: *disk_trouble, now }
     }
 
     fn find_subject(&self, name: &str) -> Result<SubjectName, Status> {
@@ -65,29 +65,30 @@ impl Committee {
     }
 
     /// Builds the view of all subjects and agents. The node's overall status is not filled in.
-    fn view_without_status(&self, facts: &WardenSnapshot<'_>) -> v1::QuorumView {
-        let last_action = |subject: &SubjectName| receipts::last_action(facts.receipts, facts.durable, subject);
-        inspect::view_without_status(&facts.view, self.background(facts.now), last_action)
+    fn view_without_status(&self, snapshot: &WardenSnapshot<'_>) -> v1::QuorumView {
+        let last_action = |subject: &SubjectName| receipts::last_action(snapshot.receipts, snapshot.durable, subject);
+        inspect::view_without_status(&snapshot.view, self.view_context(snapshot.now), last_action)
     }
 
-    fn subject_view(&self, facts: &WardenSnapshot<'_>, subject: &SubjectName) -> Option<v1::SubjectView> {
-        self.view_without_status(facts).subjects.into_iter().find(|shown| shown.name == subject.as_str())
+    fn subject_view(&self, snapshot: &WardenSnapshot<'_>, subject: &SubjectName) -> Option<v1::SubjectView> {
+        self.view_without_status(snapshot).subjects.into_iter().find(|view| view.name == subject.as_str())
     }
 
     /// Builds the status view and the problem list, for the whole node or for one `subject`.
     pub(super) fn overview(
         &self,
-        facts: &WardenSnapshot<'_>,
+        snapshot: &WardenSnapshot<'_>,
         tracker: &ProblemTracker,
         subject: Option<&SubjectName>,
     ) -> NodeOverview {
         let mut overview = tracker.overview(
-            self.view_without_status(facts),
-            &facts.view,
-            self.background(facts.now),
+            self.view_without_status(snapshot),
+            &snapshot.view,
+            self.view_context(snapshot.now),
             clock::unix_ms(),
         );
-        overview.results.newest_runbook_receipt = receipts::newest_runbook_receipt(facts.receipts, facts.durable);
+        overview.results.newest_runbook_receipt =
+            receipts::newest_runbook_receipt_seq(snapshot.receipts, snapshot.durable);
         // When the query is about one subject, leave out node warnings such as a full disk or a failing pod, so that
         // they do not make the answer "degraded".
         if let Some(subject) = subject {
@@ -98,60 +99,63 @@ impl Committee {
     }
 
     /// Explains a subject's current state, or the outcome of an episode.
-    fn explain(&self, facts: &WardenSnapshot<'_>, about: &str) -> Result<v1::Explanation, Status> {
-        let (subject, episode) = match self.policy.named(about) {
+    fn explain(&self, snapshot: &WardenSnapshot<'_>, subject_or_episode: &str) -> Result<v1::Explanation, Status> {
+        let (subject, episode) = match self.policy.named(subject_or_episode) {
             Ok(subject) => (subject, None),
             Err(_) => {
-                let episode = about.parse::<EpisodeId>().map_err(|_| {
+                let episode = subject_or_episode.parse::<EpisodeId>().map_err(|_| {
                     Status::not_found(format!(
-                        "`{about}` is neither a subject nor an episode number such as `3.17`; `zeta-bft quorum` \
+                        "`{subject_or_episode}` is neither a subject nor an episode number such as `3.17`; `zeta-bft quorum` \
                          lists the subjects"
                     ))
                 })?;
-                (self.find_episode_subject(facts, episode)?, Some(episode))
+                (self.find_episode_subject(snapshot, episode)?, Some(episode))
             }
         };
 
-        let status = facts.view.subjects.iter().find(|status| status.subject == subject);
+        let status = snapshot.view.subjects.iter().find(|status| status.subject == subject);
         let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
-        let receipts = receipts::newest_ended_entries(facts.receipts, facts.durable, MAX_RECEIPT_BYTES, |receipt| {
-            receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
-        });
+        let receipts =
+            receipts::newest_ended_entries(snapshot.receipts, snapshot.durable, MAX_RECEIPT_BYTES, |receipt| {
+                receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
+            });
 
-        let present = inspect::subject_summary(status, self.background(facts.now));
+        let current_summary = inspect::subject_summary(status, self.view_context(snapshot.now));
         let summary = match episode {
             Some(past) if past != status.episode => {
                 let ended = match receipts.iter().rev().find_map(inspect::runbooks::record::to_repair_entry) {
                     Some(last) => format!("{}, outcome {}", last.action, last.outcome.as_deref().unwrap_or("unknown")),
                     None => "no repair ran".to_owned(),
                 };
-                format!("Episode {past} of {subject} has ended: {ended}. Now {present}")
+                format!("Episode {past} of {subject} has ended: {ended}. Now {current_summary}")
             }
-            _ => present,
+            _ => current_summary,
         };
 
         Ok(v1::Explanation {
             looks: Vec::new(),
-            subject: self.subject_view(facts, &subject),
+            subject: self.subject_view(snapshot, &subject),
             summary,
-            timeline: facts.timelines.entries(&subject, episode),
+            timeline: snapshot.timelines.entries(&subject, episode),
             receipts,
         })
     }
 
-    fn find_episode_subject(&self, facts: &WardenSnapshot<'_>, episode: EpisodeId) -> Result<SubjectName, Status> {
-        if let Some(status) = facts.view.subjects.iter().find(|status| status.episode == episode) {
+    /// Finds the subject of `episode` among the current episodes, then in the timelines, and then in the receipts.
+    fn find_episode_subject(&self, snapshot: &WardenSnapshot<'_>, episode: EpisodeId) -> Result<SubjectName, Status> {
+        if let Some(status) = snapshot.view.subjects.iter().find(|status| status.episode == episode) {
             return Ok(status.subject.clone());
         }
-        if let Some(subject) = facts.timelines.subject_of(episode) {
+        if let Some(subject) = snapshot.timelines.subject_of(episode) {
             return Ok(subject.clone());
         }
-        facts.receipts.subject_of(episode).cloned().ok_or_else(|| {
+        snapshot.receipts.subject_of(episode).cloned().ok_or_else(|| {
             Status::not_found(format!("episode {episode} is not a recent episode; look for it with `zeta-bft history`"))
         })
     }
 }
 
+/// The read-only gRPC service that gives any user the node's status, explanations and history.
 pub struct InspectSocket {
     committee: Arc<Committee>,
     mailbox: Mailbox,
@@ -168,12 +172,13 @@ impl InspectSocket {
         Routes::new(InspectServiceServer::new(self).max_decoding_message_size(MAX_MESSAGE))
     }
 
+    /// Runs `query` on a snapshot inside the warden's event loop.
     async fn query<T: Send + 'static>(
         &self,
         query: impl FnOnce(&Committee, &WardenSnapshot<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let committee = Arc::clone(&self.committee);
-        Ok(self.mailbox.look(move |facts| query(&committee, facts)).await?)
+        Ok(self.mailbox.look(move |snapshot| query(&committee, snapshot)).await?)
     }
 
     fn requested_subject(&self, request: &v1::QuorumRequest) -> Result<Option<SubjectName>, Status> {
@@ -186,9 +191,9 @@ impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
-        let form = ProblemListForm::wanted_by(&request);
+        let form = ProblemListForm::requested_by(&request);
         let overview =
-            self.query(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
+            self.query(move |committee, snapshot| committee.overview(snapshot, &tracker, subject.as_ref())).await?;
         Ok(form.to_response(overview.encode()))
     }
 
@@ -196,22 +201,22 @@ impl InspectService for InspectSocket {
 
     async fn watch(&self, request: Request<v1::QuorumRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
-        let (views, watched) = mpsc::channel(WATCH_QUEUE);
+        let (views, watched) = mpsc::channel(WATCH_QUEUE_CAPACITY);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
-        let form = ProblemListForm::wanted_by(&request);
+        let form = ProblemListForm::requested_by(&request);
         let response = form.to_streamed_response(ReceiverStream::new(watched).map(NodeOverview::encode));
         Ok(response.map(|views| Box::pin(views.map(Ok)) as Self::WatchStream))
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
         let subject = self.committee.find_subject(&request.get_ref().subject)?;
-        let view = self.query(move |committee, facts| committee.subject_view(facts, &subject)).await?;
+        let view = self.query(move |committee, snapshot| committee.subject_view(snapshot, &subject)).await?;
         view.map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject yet"))
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
         let about = request.into_inner().about;
-        self.query(move |committee, facts| committee.explain(facts, &about)).await?.map(Response::new)
+        self.query(move |committee, snapshot| committee.explain(snapshot, &about)).await?.map(Response::new)
     }
 
     type HistoryStream = ReplyStream<v1::HistoryEntry>;
@@ -241,23 +246,23 @@ async fn stream_history(
     subject: Option<SubjectName>,
     entries: mpsc::Sender<Result<v1::HistoryEntry, Status>>,
 ) {
-    let mut after = 0;
-    let mut end = None;
+    let mut last_sent_seq = 0;
+    let mut final_seq = None;
     loop {
         let wanted = subject.clone();
-        let queried = mailbox.look(move |facts| {
-            let end = end.unwrap_or(facts.durable);
-            let ended = receipts::ended_entries(facts.receipts, after, end, |receipt| {
+        let queried = mailbox.look(move |snapshot| {
+            let final_seq = final_seq.unwrap_or(snapshot.durable);
+            let ended = receipts::ended_entries(snapshot.receipts, last_sent_seq, final_seq, |receipt| {
                 wanted.as_ref().is_none_or(|wanted| *wanted == receipt.subject)
             });
-            (end, ended.take(HISTORY_BATCH).collect::<Vec<_>>())
+            (final_seq, ended.take(HISTORY_BATCH).collect::<Vec<_>>())
         });
 
-        let page = match query_unless_closed(&entries, queried).await {
+        let batch = match query_unless_closed(&entries, queried).await {
             None => return,
-            Some(Ok((durable, page))) => {
-                end = Some(durable);
-                page
+            Some(Ok((durable, batch))) => {
+                final_seq = Some(durable);
+                batch
             }
             Some(Err(stopping)) => {
                 // Send the error to the client, which would otherwise take the partial history for complete.
@@ -266,9 +271,9 @@ async fn stream_history(
             }
         };
 
-        let may_have_more = page.len() == HISTORY_BATCH;
-        for entry in page {
-            after = entry.seq;
+        let may_have_more = batch.len() == HISTORY_BATCH;
+        for entry in batch {
+            last_sent_seq = entry.seq;
             if entries.send(Ok(entry)).await.is_err() {
                 return;
             }
@@ -286,20 +291,20 @@ async fn stream_views(
     subject: Option<SubjectName>,
     views: mpsc::Sender<NodeOverview>,
 ) {
-    let mut news = mailbox.news();
-    let mut last = None;
+    let mut changes = mailbox.news();
+    let mut last_sent = None;
     loop {
         let committee = Arc::clone(&committee);
         let tracker = mailbox.tracker.clone();
         let wanted = subject.clone();
-        let queried = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
+        let queried = mailbox.look(move |snapshot| committee.overview(snapshot, &tracker, wanted.as_ref()));
         let Some(Ok(overview)) = query_unless_closed(&views, queried).await else { return };
 
         // Ages grow all the time, so they do not count as a change.
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();
         let ageless = (inspect::without_ages(&overview.view), kinds, overview.results.newest_runbook_receipt);
-        if last.as_ref() != Some(&ageless) {
-            last = Some(ageless);
+        if last_sent.as_ref() != Some(&ageless) {
+            last_sent = Some(ageless);
             if views.send(overview).await.is_err() {
                 return;
             }
@@ -311,7 +316,7 @@ async fn stream_views(
         }
         tokio::select! {
             () = views.closed() => return,
-            changed = news.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_err() { return },
         }
     }
 }

@@ -29,7 +29,7 @@ pub trait DurableStorage: Send + 'static {
     type Error: std::error::Error + Send + 'static;
 
     /// Appends one record without syncing it. Fails if it does not continue the chain or cannot be written.
-    fn append(&mut self, append: &PendingRecord) -> Result<(), Self::Error>;
+    fn append(&mut self, record: &PendingRecord) -> Result<(), Self::Error>;
 
     /// Makes all appended records durable. After an error, none of them can be assumed to be on disk.
     fn sync(&mut self) -> Result<JournalHead, Self::Error>;
@@ -38,8 +38,8 @@ pub trait DurableStorage: Send + 'static {
 impl DurableStorage for Journal {
     type Error = JournalError;
 
-    fn append(&mut self, append: &PendingRecord) -> Result<(), JournalError> {
-        Journal::append(self, append.seq, append.previous, &append.encoded).map(drop)
+    fn append(&mut self, record: &PendingRecord) -> Result<(), JournalError> {
+        Journal::append(self, record.seq, record.previous, &record.encoded).map(drop)
     }
 
     fn sync(&mut self) -> Result<JournalHead, JournalError> {
@@ -70,26 +70,26 @@ pub struct JournalThread {
 }
 
 impl JournalThread {
-    /// Spawns the thread. `failed` is called at most once, on that thread, and should end the process.
+    /// Spawns the thread. `on_failure` is called at most once, on that thread, and should end the process.
     pub(crate) fn spawn<J: DurableStorage>(
         journal: J,
-        synced: impl Fn(JournalHead) + Send + 'static,
-        failed: impl FnOnce(JournalFailure<J::Error>) + Send + 'static,
+        on_synced: impl Fn(JournalHead) + Send + 'static,
+        on_failure: impl FnOnce(JournalFailure<J::Error>) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (records, queue) = channel();
         let thread = std::thread::Builder::new().name("journal".into()).spawn(move || {
-            match catch_unwind(AssertUnwindSafe(|| write_until_closed(journal, &queue, &synced))) {
+            match catch_unwind(AssertUnwindSafe(|| write_until_closed(journal, &queue, &on_synced))) {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => failed(JournalFailure::Journal(error)),
-                Err(_) => failed(JournalFailure::Panicked),
+                Ok(Err(error)) => on_failure(JournalFailure::Journal(error)),
+                Err(_) => on_failure(JournalFailure::Panicked),
             }
         })?;
         Ok(Self { records, thread })
     }
 
     /// Queues a record. [`WardenInput::Synced`] follows once it is on disk.
-    pub fn append(&self, append: PendingRecord) {
-        self.append_all(vec![append]);
+    pub fn append(&self, record: PendingRecord) {
+        self.append_all(vec![record]);
     }
 
     /// Queues records that share one fdatasync. If they were queued one by one, the thread could start to sync the
@@ -119,14 +119,15 @@ pub(crate) fn report_synced_to(engine: UnboundedSender<WardenInput>) -> impl Fn(
 fn write_until_closed<J: DurableStorage>(
     mut journal: J,
     queue: &Receiver<Vec<PendingRecord>>,
-    synced: &impl Fn(JournalHead),
+    on_synced: &impl Fn(JournalHead),
 ) -> Result<(), J::Error> {
     while let Ok(first) = queue.recv() {
-        for append in first.into_iter().chain(queue.try_iter().take(MAX_BATCHES_PER_SYNC - 1).flatten()) {
-            journal.append(&append)?;
+        let also_queued = queue.try_iter().take(MAX_BATCHES_PER_SYNC - 1).flatten();
+        for record in first.into_iter().chain(also_queued) {
+            journal.append(&record)?;
         }
         let head = journal.sync()?;
-        synced(head);
+        on_synced(head);
     }
     Ok(())
 }

@@ -51,7 +51,7 @@ use inspect_socket::{Committee, InspectSocket};
 use journal_thread::JournalThread;
 use mailbox::Mailbox;
 use metrics::WardenMetrics;
-use open_journal::{DiskTrouble, fail_closed, wait_for_space};
+use open_journal::{DiskTrouble, exit_after_journal_failure, wait_for_space};
 use operator_socket::{AllowedOperators, OperatorSocket};
 use settings::WardenSettings;
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ pub async fn run<B: Backend>(
 
     let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
     let tracker = mailbox.tracker.clone();
-    tracker.resume_results(RepairResults::load(paths));
+    tracker.restore_repair_results(RepairResults::load(paths));
     let (pager, page_events) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
@@ -170,7 +170,8 @@ pub async fn run<B: Backend>(
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
     let is_executor_failing = watch::Sender::new(false);
-    let own_state = survey::OwnState { journal_file, is_executor_failing: is_executor_failing.subscribe() };
+    let own_state =
+        survey::JournalAndExecutorState { journal_file, is_executor_failing: is_executor_failing.subscribe() };
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
     monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_state));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
@@ -195,12 +196,12 @@ pub async fn run<B: Backend>(
         journal,
         bytes_until_compaction: RESTART_AFTER_BYTES,
         receipts: recent_receipts(&open.recovered),
-        durable: open.recovered.head,
+        synced_head: open.recovered.head,
         metrics,
         health: health.clone(),
-        returns,
-        refusals: refused_processes(&agents),
-        forecasts: forecasts::Forecasts::new(settings.paths.clone()),
+        task_results: returns,
+        refused_processes: refused_processes(&agents),
+        forecasts: forecasts::K3sForecasts::new(settings.paths.clone()),
         tracker,
         outages,
     };
@@ -244,17 +245,17 @@ async fn serve_metrics(
     health: &DaemonHealth,
     stopped: watch::Receiver<bool>,
 ) -> Result<http::HttpServer, HttpError> {
-    let announce = settings.paths.metrics_address("warden");
+    let address_file = settings.paths.metrics_address("warden");
     let routes = http::routes(metrics.exposition(), health.clone());
 
     // On an installed node the warden has no network access, so systemd passes in the listening socket.
     match http::take_activated_listener()? {
-        Some(listener) => http::serve_on(listener, announce, routes, wait_for_stop(stopped)),
+        Some(listener) => http::serve_on(listener, address_file, routes, wait_for_stop(stopped)),
         None => {
             http::serve(
-                settings.metrics,
+                settings.metrics_address,
                 ServiceManager::for_paths(&settings.paths).into(),
-                announce,
+                address_file,
                 routes,
                 wait_for_stop(stopped),
             )
@@ -271,8 +272,8 @@ fn start_journal(
 ) -> Result<JournalThread, WardenError> {
     let marker = paths.journal_failure();
     let boot = read_boot_id()?;
-    let failed = move |error| fail_closed(&error, &marker, boot);
-    JournalThread::spawn(journal, journal_thread::report_synced_to(synced), failed)
+    let on_failure = move |error| exit_after_journal_failure(&error, &marker, boot);
+    JournalThread::spawn(journal, journal_thread::report_synced_to(synced), on_failure)
         .map_err(|source| WardenError::System { what: "start a thread", source })
 }
 
@@ -302,7 +303,7 @@ fn start_core(
         default_limits: settings.default_limits.clone(),
         stored_retries,
         runbooks: settings.runbooks.clone(),
-        quote: Some(zeta_bft_untrusted::safe_quote),
+        quote_untrusted: Some(zeta_bft_untrusted::safe_quote),
         fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::load_core_options(fleet, &recovered)),
     };
     let policy = Arc::clone(&settings.policy);
@@ -319,6 +320,7 @@ fn start_core(
     Ok(Warden::new(config, clock::now(), clock::unix_ms()))
 }
 
+/// Marks the warden as not ready, and tells systemd if the stop was requested.
 fn announce_stop(health: &DaemonHealth, ended: &Result<(), WardenError>) {
     health.not_ready("stopping");
     // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to

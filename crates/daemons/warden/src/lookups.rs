@@ -35,20 +35,20 @@ struct LookupPermit {
 }
 
 impl LookupLimiter {
-    /// Runs `question`, a query to systemd, within the total and per-user concurrency limits. A D-Bus call cannot be
+    /// Runs `lookup`, a query to systemd, within the total and per-user concurrency limits. A D-Bus call cannot be
     /// cancelled, so it counts against the limits until its reply arrives, even if the caller disconnects.
     pub(super) async fn run_limited<T: Send + 'static>(
         &self,
         uid: u32,
-        question: impl Future<Output = T> + Send + 'static,
+        lookup: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let permit = self.acquire_permit(uid).await;
         let answer = tokio::spawn(async move {
-            let answer = question.await;
+            let answer = lookup.await;
             drop(permit);
             answer
         });
-        answer.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))
+        answer.await.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     }
 
     /// Acquires the per-user permit first, then the global one.

@@ -22,10 +22,10 @@ use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
 
-const ANSWER_QUEUE: usize = 64;
-const VOTE_QUEUE: usize = 256;
-const STATEMENT_QUEUE: usize = 64;
-const CALL_QUEUE: usize = 64;
+const ANSWER_QUEUE_CAPACITY: usize = 64;
+const VOTE_QUEUE_CAPACITY: usize = 256;
+const STATEMENT_QUEUE_CAPACITY: usize = 64;
+const CALL_QUEUE_CAPACITY: usize = 64;
 
 /// The warden is shutting down, or its engine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +71,7 @@ pub(super) struct Inbox {
     pub(super) votes: mpsc::Receiver<WardenInput>,
     pub(super) statements: mpsc::Receiver<WardenInput>,
     pub(super) calls: mpsc::Receiver<EngineCall>,
-    pub(super) news: watch::Sender<()>,
+    pub(super) state_changed: watch::Sender<()>,
 }
 
 /// The sending side of the queues. Cheap to clone.
@@ -89,24 +89,30 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn open(site: LocalSetup) -> (Self, Inbox) {
-        let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE);
-        let (votes, votes_in) = mpsc::channel(VOTE_QUEUE);
-        let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE);
-        let (calls, calls_in) = mpsc::channel(CALL_QUEUE);
+    /// Creates the queues to the engine, and returns their sending and receiving ends.
+    pub(super) fn open(setup: LocalSetup) -> (Self, Inbox) {
+        let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE_CAPACITY);
+        let (votes, votes_in) = mpsc::channel(VOTE_QUEUE_CAPACITY);
+        let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE_CAPACITY);
+        let (calls, calls_in) = mpsc::channel(CALL_QUEUE_CAPACITY);
         let (news_out, news) = watch::channel(());
         let next_reply = Arc::new(AtomicU64::new(0));
-        let inbox =
-            Inbox { answers: answers_in, votes: votes_in, statements: statements_in, calls: calls_in, news: news_out };
+        let inbox = Inbox {
+            answers: answers_in,
+            votes: votes_in,
+            statements: statements_in,
+            calls: calls_in,
+            state_changed: news_out,
+        };
         let visitors = QueryLimiter::default();
-        let tracker = ProblemTracker::new(site, clock::now());
+        let tracker = ProblemTracker::new(setup, clock::now());
         (Self { answers, votes, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
 
     /// Tells the protocol core that a liveness challenge was sent to process `pid`. If the queue is full, the message
     /// is dropped, and the timeout counts from when the core issued the challenge.
     pub fn challenge_left(&self, pid: u32, nonce: Nonce) {
-        let _ = self.answers.try_send(WardenInput::ChallengeLeft { pid, nonce });
+        let _ = self.answers.try_send(WardenInput::ChallengeSent { pid, nonce });
     }
 
     /// Tells the protocol core that process `pid` has answered a liveness challenge.
@@ -116,7 +122,7 @@ impl Mailbox {
 
     /// Queues an agent's signed vote for the protocol core.
     pub async fn vote(&self, vote: Envelope) -> Result<(), WardenStopping> {
-        self.votes.send(WardenInput::Submitted(vote)).await.map_err(|_| WardenStopping)
+        self.votes.send(WardenInput::StatementSubmitted(vote)).await.map_err(|_| WardenStopping)
     }
 
     /// Queues an agent's message for the warden: a heartbeat, a proof of equivocation, or the agent's saved copy of a
@@ -128,11 +134,11 @@ impl Mailbox {
     /// Sends an input to the core and waits for its reply.
     pub(super) async fn request(
         &self,
-        input: impl FnOnce(ReplyTo) -> WardenInput,
+        build_input: impl FnOnce(ReplyTo) -> WardenInput,
     ) -> Result<WardenAnswer, WardenStopping> {
         let to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
         let (answer, answered) = oneshot::channel();
-        self.calls.send(EngineCall::Ask { to, input: input(to), answer }).await.map_err(|_| WardenStopping)?;
+        self.calls.send(EngineCall::Ask { to, input: build_input(to), answer }).await.map_err(|_| WardenStopping)?;
         answered.await.map_err(|_| WardenStopping)
     }
 
@@ -142,13 +148,13 @@ impl Mailbox {
         query: impl FnOnce(&WardenSnapshot<'_>) -> T + Send + 'static,
     ) -> Result<T, WardenStopping> {
         let (result, answered) = oneshot::channel();
-        let visit = self.visitors.enter().await;
-        let query = Box::new(move |facts: &WardenSnapshot<'_>| {
-            // `visit` is a permit that limits the number of queued queries. Hold it until the query leaves the queue,
+        let permit = self.visitors.enter().await;
+        let query = Box::new(move |snapshot: &WardenSnapshot<'_>| {
+            // `permit` limits the number of queued queries. Hold it until the query leaves the queue,
             // even if the client has gone. Otherwise clients could overfill the queue by asking and disconnecting.
-            drop(visit);
+            drop(permit);
             if !result.is_closed() {
-                drop(result.send(query(facts)));
+                drop(result.send(query(snapshot)));
             }
         });
         self.calls.send(EngineCall::Query(query)).await.map_err(|_| WardenStopping)?;
@@ -181,7 +187,7 @@ impl Mailbox {
     }
 
     /// Reads the protocol core, which then gets a timer input. Skipped if the caller has stopped waiting.
-    pub(super) async fn with_core<T: Send + 'static>(
+    pub(super) async fn read_core<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Warden<Proto>) -> T + Send + 'static,
     ) -> Result<T, WardenStopping> {

@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_net::exposition::{Exposition, expose};
+use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, new_registry, register, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
@@ -71,73 +71,82 @@ pub struct WardenMetrics {
 impl WardenMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
     pub(crate) fn for_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        let mut r = new_registry();
+        let mut registry = new_registry();
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
 
-        let meanings = MetricHelpTexts {
+        let help_texts = MetricHelpTexts {
             subject_state: "1 for the subject's repair state (healthy: no repair in progress), 0 for all others",
             verdict: "Number of agents whose latest verdict on the subject is this one",
             votes: "Votes counted",
         };
-        let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
+        let committee = CommitteeMetrics::new(&mut registry, policy, personas, isolation, &help_texts);
 
         let modes = [Mode::Observe.as_str(), Mode::Act.as_str()];
         let help = "1 for the warden's mode; observe repairs nothing";
-        FixedFamily::<Gauge, 1>::with_label(&mut r, "zeta_bft_mode", help, "mode", &modes)
+        FixedFamily::<Gauge, 1>::with_label(&mut registry, "zeta_bft_mode", help, "mode", &modes)
             .set([policy.mode.as_str()], 1);
         let help = "1 for the node's status, as in `zeta-bft status --json`, 0 for all others";
-        let status = FixedFamily::with_label(&mut r, "zeta_bft_status", help, "status", OverallStatus::ALL);
+        let status = FixedFamily::with_label(&mut registry, "zeta_bft_status", help, "status", OverallStatus::ALL);
         let help = "Problems that the warden lists, by severity; a notice does not degrade the node";
         let severities = Severity::ALL.iter().map(|severity| [severity.as_str()]);
-        let problems = FixedFamily::new(&mut r, "zeta_bft_problems", help, ["severity"], severities);
+        let problems = FixedFamily::new(&mut registry, "zeta_bft_problems", help, ["severity"], severities);
         let help = "Distinct vendors that can vote now";
-        let vendors_live = register(&mut r, "zeta_bft_quorum_vendors_live", help, Gauge::default());
+        let vendors_live = register(&mut registry, "zeta_bft_quorum_vendors_live", help, Gauge::default());
         let help = "Distinct vendors that must agree";
-        let threshold = register(&mut r, "zeta_bft_quorum_threshold", help, Gauge::default());
+        let threshold = register(&mut registry, "zeta_bft_quorum_threshold", help, Gauge::default());
 
         let steps = policy.subjects.iter().flat_map(|(name, subject)| {
             subject.ladder.iter().map(move |step| (name.as_str(), step.action.kind().as_str()))
         });
-        let series =
-            steps.flat_map(|(name, action)| ActionOutcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
+        let series = steps
+            .flat_map(|(name, action)| ActionOutcome::ALL.iter().map(move |outcome| [name, action, outcome.as_str()]));
         let help = "Finished repairs, by outcome; ok means that the step ran, whether or not it helped";
         let labels = ["subject", "action", "result"];
-        let repairs = FixedFamily::new(&mut r, "zeta_bft_repairs", help, labels, series);
+        let repairs = FixedFamily::new(&mut registry, "zeta_bft_repairs", help, labels, series);
         let help = "Repairs that ran and were judged, by whether the subject then worked";
-        let results =
-            FixedFamily::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULT_LABELS);
+        let results = FixedFamily::per_subject(
+            &mut registry,
+            "zeta_bft_repair_results",
+            help,
+            &subjects,
+            "result",
+            &RESULT_LABELS,
+        );
         let help = "Time for which the subject was down, as in `zeta-bft history --outages`";
-        let downtime = FixedFamily::with_label(&mut r, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
+        let downtime =
+            FixedFamily::with_label(&mut registry, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
         let help = "Repairs that were not started, by reason";
-        let refused = FixedFamily::with_label(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
+        let refused =
+            FixedFamily::with_label(&mut registry, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
         let help = "Time from the quorum's decision to the new process";
-        let repair_duration = register(&mut r, "zeta_bft_repair_duration_seconds", help, seconds_histogram());
+        let repair_duration = register(&mut registry, "zeta_bft_repair_duration_seconds", help, seconds_histogram());
         let help = "Time from the oldest counted observation to the quorum's decision";
-        let detection = register(&mut r, "zeta_bft_detection_seconds", help, seconds_histogram());
+        let detection = register(&mut registry, "zeta_bft_detection_seconds", help, seconds_histogram());
         let help = "Repairs left in the subject's budget";
-        let budget = FixedFamily::with_label(&mut r, "zeta_bft_repair_budget_remaining", help, "subject", &subjects);
+        let budget =
+            FixedFamily::with_label(&mut registry, "zeta_bft_repair_budget_remaining", help, "subject", &subjects);
         let help = "1 while repairs of the subject are paused, until a release or a budget refill";
-        let held = FixedFamily::with_label(&mut r, "zeta_bft_held", help, "subject", &subjects);
+        let held = FixedFamily::with_label(&mut registry, "zeta_bft_held", help, "subject", &subjects);
         let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
         let health =
-            FixedFamily::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
+            FixedFamily::per_subject(&mut registry, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
 
         let post_count = zeta_bft_published::staffing::count_posts(policy);
-        let posts = PostsMetrics::new(&mut r, post_count);
+        let posts = PostsMetrics::new(&mut registry, post_count);
         let causes = Vec::from_iter(
             PAGE_CAUSE_LABELS.iter().copied().filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
         );
         let help = "Pages raised, by cause";
-        let pages = FixedFamily::with_label(&mut r, "zeta_bft_pages", help, "cause", &causes);
+        let pages = FixedFamily::with_label(&mut registry, "zeta_bft_pages", help, "cause", &causes);
         let help = "Pages and resolved notices that a destination has not accepted yet and that are being retried";
-        let pages_undelivered = register(&mut r, "zeta_bft_pages_undelivered", help, Gauge::default());
+        let pages_undelivered = register(&mut registry, "zeta_bft_pages_undelivered", help, Gauge::default());
 
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);
         }
         Self {
-            exposition: expose(r),
+            exposition: into_exposition(registry),
             committee,
             status,
             problems,
@@ -194,7 +203,7 @@ impl WardenMetrics {
     }
 
     /// Adds a subject's new downtime and repair results to their counters.
-    pub(crate) fn add_counts(&self, subject: &str, counts: OutageCounts) {
+    pub(crate) fn add_outage_counts(&self, subject: &str, counts: OutageCounts) {
         if let Some(downtime) = self.downtime.series([subject]) {
             downtime.inc_by(Duration::from_millis(counts.down_ms).as_secs_f64());
         }
@@ -227,6 +236,7 @@ impl WardenMetrics {
         self.posts.set(summary);
     }
 
+    /// Sets the gauges of the node's status and quorum, of each subject, and of each agent's last heartbeat.
     pub(crate) fn set_view_gauges(&self, view: &QuorumView) {
         for status in OverallStatus::ALL {
             self.status.set([status.as_str()], (view.status == *status).into());
@@ -238,13 +248,13 @@ impl WardenMetrics {
             let name = subject.name.as_str();
             self.committee.set_subject_state(name, subject.state.known());
             for verdict in Verdict::ALL {
-                let count = subject.verdicts.iter().filter(|v| v.verdict == *verdict).count();
+                let count = subject.verdicts.iter().filter(|reported| reported.verdict == *verdict).count();
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
             }
 
-            let found = assess(view, subject).health;
+            let current_health = assess(view, subject).health;
             for &health in Health::ALL {
-                self.health.set([name, health.as_str()], (health == found).into());
+                self.health.set([name, health.as_str()], (health == current_health).into());
             }
 
             self.budget.set([name], subject.budget.into());

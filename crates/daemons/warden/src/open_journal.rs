@@ -20,7 +20,7 @@ use zeta_bft_journal::rotation::{reclaim_space, rotate};
 use zeta_bft_journal::{Journal, JournalError, last_roster, recover, stored_retries};
 
 /// A journal larger than this, in bytes, is archived and compacted at startup.
-const COMPACT_ABOVE: u64 = 16 * 1024 * 1024;
+const COMPACT_ABOVE_BYTES: u64 = 16 * 1024 * 1024;
 /// How often to check for free space while the journal's disk is full.
 const FREE_SPACE_POLL: Duration = Duration::from_secs(10);
 
@@ -57,7 +57,7 @@ impl OpenJournal {
         let marker = paths.journal_failure();
         let failure = match read_failure_marker(&marker, read_boot_id()?) {
             Some(failure) => failure,
-            None => match Self::open_and_compact(&paths.journal(), key, COMPACT_ABOVE) {
+            None => match Self::open_and_compact(&paths.journal(), key, COMPACT_ABOVE_BYTES) {
                 Err(WardenError::Journal(error)) if error.is_for_room() => {
                     return Ok(Self::unwritable(DiskTrouble::Full, disk_full_message(&paths.journal())));
                 }
@@ -116,8 +116,9 @@ impl OpenJournal {
     /// Records `roster` in the journal if it is new. A damaged journal is not written to.
     pub(crate) fn adopt_roster(&mut self, roster: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
         let Some(journal) = &mut self.journal else { return Ok(()) };
-        let unfinished = !self.recovered.open_intents.is_empty();
-        self.recovered.head = succession::record_roster(journal, self.roster.as_ref(), unfinished, roster, paths)?;
+        let has_unfinished_repair = !self.recovered.open_intents.is_empty();
+        self.recovered.head =
+            succession::record_roster(journal, self.roster.as_ref(), has_unfinished_repair, roster, paths)?;
         Ok(())
     }
 }
@@ -139,7 +140,7 @@ pub(crate) async fn wait_for_space(journal: PathBuf) {
 
 /// Exits after a journal failure, without a retry or another repair step (rule S10). Leaves a marker file that makes
 /// the next warden pause repairs and page. A full disk needs no marker, because the next warden detects it.
-pub(crate) fn fail_closed(error: &JournalFailure<JournalError>, marker: &Path, boot: BootId) {
+pub(crate) fn exit_after_journal_failure(error: &JournalFailure<JournalError>, marker: &Path, boot: BootId) {
     error!(%error, "the journal failed; the warden is exiting");
     let only_full = matches!(error, JournalFailure::Journal(error) if error.is_for_room());
     if !only_full && let Err(error) = std::fs::write(marker, format!("{boot}\n{error}")) {

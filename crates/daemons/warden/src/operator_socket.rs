@@ -35,17 +35,18 @@ impl AllowedOperators {
     pub(super) fn check(self, peer: PeerProcess) -> Result<(), Status> {
         match (peer.uid, self) {
             (0, _) => Ok(()),
-            (uid, Self::RootAnd { uid: own }) if uid == own => Ok(()),
+            (uid, Self::RootAnd { uid: extra_uid }) if uid == extra_uid => Ok(()),
             (uid, Self::Root) => {
                 Err(Status::permission_denied(format!("permission denied for uid {uid}: this command requires root")))
             }
-            (uid, Self::RootAnd { uid: own }) => Err(Status::permission_denied(format!(
-                "permission denied for uid {uid}: this command requires root or uid {own}"
+            (uid, Self::RootAnd { uid: extra_uid }) => Err(Status::permission_denied(format!(
+                "permission denied for uid {uid}: this command requires root or uid {extra_uid}"
             ))),
         }
     }
 }
 
+/// The gRPC service for the operator's orders: hold, release, approve and readmit.
 pub struct OperatorSocket {
     operators: AllowedOperators,
     policy: Arc<Policy>,
@@ -69,17 +70,17 @@ impl OperatorSocket {
         Ok(Some(subject))
     }
 
-    /// Checks the caller, passes its order to the core and returns the core's answer. `read` extracts the order and its
-    /// reason from the request.
+    /// Checks the caller, passes its order to the core and returns the core's answer. `read_order` extracts the order
+    /// and its reason from the request.
     async fn submit_order<T>(
         &self,
         request: Request<T>,
-        read: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
+        read_order: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
         let peer = calling_process(&request)?;
         self.operators.check(peer)?;
 
-        let (order, reason) = read(request.get_ref())?;
+        let (order, reason) = read_order(request.get_ref())?;
         let reason = checked_reason(reason)?;
         tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
         match self.mailbox.request(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
@@ -90,7 +91,7 @@ impl OperatorSocket {
     }
 }
 
-/// The journal position at which the core accepted a request.
+/// The journal position at which the core accepted a request. Any other answer becomes a gRPC error.
 pub(super) fn accepted_seq(answer: WardenAnswer) -> Result<u64, Status> {
     match answer {
         WardenAnswer::Accepted { seq } => Ok(seq),

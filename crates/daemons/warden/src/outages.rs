@@ -6,7 +6,7 @@ mod recorder;
 mod retention;
 
 use crate::metrics::WardenMetrics;
-use recorder::{DueWrite, OutageRecorder};
+use recorder::{OutageRecorder, WriteDestination};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use zeta_bft_status::tracker::ProblemTracker;
 /// How soon a failed write is tried again, if the record does not change before.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping warden waits for the last write.
-const FLUSH_LIMIT: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Holds the record of outages in memory, and hands copies of it to the tasks that write it.
 pub(super) struct OutageKeeper {
@@ -41,15 +41,15 @@ pub(super) struct OutageKeeper {
 pub(super) struct OutageWriters(JoinSet<()>);
 
 impl OutageWriters {
-    /// Waits up to [`FLUSH_LIMIT`] for the last writes.
+    /// Waits up to [`FLUSH_TIMEOUT`] for the last writes.
     pub(super) async fn flush(self) {
-        let _ = tokio::time::timeout(FLUSH_LIMIT, self.0.join_all()).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.0.join_all()).await;
     }
 }
 
 impl OutageKeeper {
-    pub(super) fn new(earlier: OutageRecord) -> Self {
-        let recorder = OutageRecorder::resume(earlier);
+    pub(super) fn new(earlier_record: OutageRecord) -> Self {
+        let recorder = OutageRecorder::resume(earlier_record);
         Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
     }
 
@@ -101,26 +101,28 @@ impl OutageKeeper {
     /// Copies from `overview` which repairs helped and which outages a page covers. Then updates the problem list, the
     /// metrics and the files.
     pub(super) fn on_overview(&mut self, overview: &NodeOverview, tracker: &ProblemTracker, metrics: &WardenMetrics) {
-        self.recorder.judge_steps(|episode| overview.results.finding(episode));
+        self.recorder.judge_steps(|episode| overview.results.episode_result(episode));
         for problem in &overview.problems {
             if let Some(name) = problem.subject.as_deref()
-                && let Some(spells) = problem.earlier
+                && let Some(earlier_outages) = problem.earlier_spells
                 && tracker.has_open_page(name)
             {
-                self.recorder.mark_page_shared(name, spells.since_ms);
+                self.recorder.mark_page_shared(name, earlier_outages.since_ms);
             }
         }
 
         tracker.set_unclean_boot(problems::boots::unclean_boot_problem(self.recorder.record(), clock::now()));
-        self.recorder.take_counts(|name, counts| metrics.add_counts(name, counts));
+        self.recorder.take_counts(|name, counts| metrics.add_outage_counts(name, counts));
         self.write_if_due();
     }
 
+    /// If a write is due, hands a copy of the record to the task that publishes it, and if needed to the one that
+    /// stores it.
     fn write_if_due(&mut self) {
         let Some(write) = self.recorder.take_due_write() else { return };
         let record = Arc::new(self.recorder.record().clone());
 
-        if write == DueWrite::PublishAndStore {
+        if write == WriteDestination::PublishAndStore {
             self.to_store.send_replace(Arc::clone(&record));
         }
         self.to_publish.send_replace(record);

@@ -28,15 +28,17 @@ pub(super) fn add_service(routes: Routes, pager: &Pager, operator: Option<Allowe
 }
 
 impl PageSocket {
-    /// Checks that the caller may give operator commands, and returns its uid. `what` names the command in the error.
-    fn require_operator<T>(&self, request: &Request<T>, what: &str) -> Result<u32, Status> {
-        let refusal = || Status::permission_denied(format!("{what} needs the operator socket"));
+    /// Checks that the caller may give operator commands, and returns its uid. `command_name` names the command in the
+    /// error.
+    fn require_operator<T>(&self, request: &Request<T>, command_name: &str) -> Result<u32, Status> {
+        let refusal = || Status::permission_denied(format!("{command_name} needs the operator socket"));
         let operator = self.operator.ok_or_else(refusal)?;
         let caller = calling_process(request)?;
         operator.check(caller)?;
         Ok(caller.uid)
     }
 
+    /// Has the pager send a test page or digest for an operator, and returns the results.
     async fn send_test(
         &self,
         test: TestKind,

@@ -28,7 +28,7 @@ pub(crate) struct PagerLink {
 
 impl WardenLink for PagerLink {
     async fn outage(&self) -> Option<&'static str> {
-        self.mailbox.with_core(|core| core.unavailable_reason()).await.unwrap_or(Some("the warden is stopping"))
+        self.mailbox.read_core(|core| core.unavailable_reason()).await.unwrap_or(Some("the warden is stopping"))
     }
 
     fn paged(&self, topic: &Topic, headline: &str) {
@@ -37,7 +37,7 @@ impl WardenLink for PagerLink {
     }
 
     fn set_starts(&self, starts: ProblemStarts) {
-        self.mailbox.tracker.set_starts(starts);
+        self.mailbox.tracker.set_problem_starts(starts);
     }
 
     fn set_acks(&self, acks: Vec<Problem>) {
@@ -54,22 +54,22 @@ impl WardenLink for PagerLink {
     }
 }
 
-pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::PagerSettings {
+pub(crate) fn pager_settings(settings: &WardenSettings) -> pager::PagerSettings {
     pager::PagerSettings {
-        paths: warden.paths.clone(),
-        routes: warden.routes.clone(),
-        read_routes: warden.sources.routes,
-        courier: warden.courier.clone(),
+        paths: settings.paths.clone(),
+        routes: settings.routes.clone(),
+        read_routes: settings.file_readers.routes,
+        courier: settings.courier.clone(),
         alerter: zeta_bft_alerter::AlerterSettings {
-            timing: warden.policy.timing,
-            has_fixed_repeats: warden.has_fixed_repeats,
-            boot_time: if ServiceManager::for_paths(&warden.paths) == ServiceManager::Systemd {
+            timing: settings.policy.timing,
+            has_fixed_repeats: settings.has_fixed_repeats,
+            boot_time: if ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
                 BOOT_TIME
             } else {
                 Duration::ZERO
             },
-            fleet_wait: warden.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
-            may_need_approval: subjects_needing_approval(warden),
+            fleet_wait: settings.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
+            may_need_approval: subjects_needing_approval(settings),
         },
     }
 }

@@ -43,8 +43,8 @@ impl AllowedCallers {
     pub(super) fn admit_agent(&self, uid: u32) -> bool {
         let Self::Agents(limits) = self else { return false };
         let mut limits = limits.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = limits.iter_mut().find(|(agent, _)| agent.is_none_or(|agent| agent == uid));
-        own.is_some_and(|(_, limit)| limit.admit(clock::now()))
+        let entry = limits.iter_mut().find(|(agent_uid, _)| agent_uid.is_none_or(|agent_uid| agent_uid == uid));
+        entry.is_some_and(|(_, limit)| limit.admit(clock::now()))
     }
 }
 
@@ -95,18 +95,18 @@ impl RunbookService for RunbookSocket {
 /// still in progress.
 pub(super) async fn keep_status_published(settings: Arc<WardenSettings>, mailbox: Mailbox) {
     let mut published = None;
-    let mut warnings = LogThrottle::default();
-    while let Ok(status) = mailbox.with_core(|core| core.runbook_status()).await {
+    let mut log_throttle = LogThrottle::default();
+    while let Ok(status) = mailbox.read_core(|core| core.runbook_overview()).await {
         mailbox.tracker.set_runbooks(status.clone());
         if status.runbooks.is_empty() && status.transactions.is_empty() {
-            return runbooks::withdraw(&settings.paths);
+            return runbooks::remove_status_file(&settings.paths);
         }
         if published.as_ref() != Some(&status) {
             let paths = settings.paths.clone();
             let writing = tokio::task::spawn_blocking(move || runbooks::publish(&paths, &status).map(|()| status));
             match writing.await.unwrap_or_else(|error| Err(error.into())) {
                 Ok(status) => published = Some(status),
-                Err(error) if warnings.say(clock::now()).is_some() => {
+                Err(error) if log_throttle.say(clock::now()).is_some() => {
                     tracing::error!(%error, "cannot publish the runbooks' state, so the agents cannot vote on them");
                 }
                 Err(_) => {}

@@ -24,7 +24,7 @@ pub struct WardenSettings {
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,
     /// The metrics address, unless systemd passes in a socket.
-    pub metrics: SocketAddr,
+    pub metrics_address: SocketAddr,
     pub fleet: Option<FleetGateSettings>,
     pub k3s_directories: K3sDirectories,
     pub runbooks: Vec<Runbook>,
@@ -32,7 +32,7 @@ pub struct WardenSettings {
     /// The page destinations at startup.
     pub routes: PageRoutes,
     pub courier: Courier,
-    pub sources: FileReaders,
+    pub file_readers: FileReaders,
 }
 
 /// The warden's part of `[fleet]`.

@@ -14,6 +14,7 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 /// Maximum statements queued for one agent that subscribes to episode updates.
 pub const WATCHER_QUEUE: usize = 256;
 
+/// The open streams on which the warden sends episodes and receipts to agents, and challenges to processes.
 #[derive(Debug, Default)]
 pub struct Subscribers {
     episodes: BTreeMap<SubjectName, Envelope>,

@@ -54,54 +54,54 @@ pub enum SuccessionError {
     Journal(#[from] JournalError),
 }
 
-/// Records `given` in the journal, unless it is already the last roster there. Returns the new journal head.
+/// Records `configured` in the journal, unless it is already the last roster there. Returns the new journal head.
 ///
-/// Fails if `given` is not a successor of `known`, the journal's last roster, or if it changes the warden's key while a
-/// repair is `unfinished`.
+/// Fails if `configured` is not a successor of `last_recorded`, the journal's last roster, or if it changes the
+/// warden's key while a repair is unfinished.
 pub fn record_roster(
     journal: &mut Journal,
-    known: Option<&Roster>,
-    unfinished: bool,
-    given: &Roster,
+    last_recorded: Option<&Roster>,
+    has_unfinished_repair: bool,
+    configured: &Roster,
     paths: &Paths,
 ) -> Result<JournalHead, SuccessionError> {
-    if let Some(known) = known {
-        if known.digest() == given.digest() {
+    if let Some(last_recorded) = last_recorded {
+        if last_recorded.digest() == configured.digest() {
             return Ok(journal.head());
         }
-        check_succession(known, given, paths)?;
-        if unfinished && known.statement().warden != given.statement().warden {
-            return Err(SuccessionError::Unfinished { given: given.epoch() });
+        check_succession(last_recorded, configured, paths)?;
+        if has_unfinished_repair && last_recorded.statement().warden != configured.statement().warden {
+            return Err(SuccessionError::Unfinished { given: configured.epoch() });
         }
     }
 
     let envelope = roster::read_envelope(&paths.roster())?;
-    if envelope.digest() != given.digest() {
+    if envelope.digest() != configured.digest() {
         return Err(SuccessionError::Changed);
     }
 
     let head = journal.head();
     journal.append(head.seq.saturating_add(1), head.hash, &Proto.encode(&Record::Roster(envelope)))?;
-    tracing::info!(epoch = given.epoch(), "switched to a new roster");
+    tracing::info!(epoch = configured.epoch(), "switched to a new roster");
     Ok(journal.sync()?)
 }
 
 /// Checks that the chain of `previous` digests leads from `given` back to `known`.
 fn check_succession(known: &Roster, given: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
-    let from = known.epoch();
-    let to = given.epoch();
-    if to <= from {
-        return Err(SuccessionError::RolledBack { known: from, given: to });
+    let known_epoch = known.epoch();
+    let given_epoch = given.epoch();
+    if given_epoch <= known_epoch {
+        return Err(SuccessionError::RolledBack { known: known_epoch, given: given_epoch });
     }
 
-    let unlinked = SuccessionError::Unlinked { known: from, given: to };
-    let mut previous: Digest = given.statement().previous;
-    for epoch in (from + 1..to).rev() {
+    let unlinked = SuccessionError::Unlinked { known: known_epoch, given: given_epoch };
+    let mut expected_digest: Digest = given.statement().previous;
+    for epoch in (known_epoch + 1..given_epoch).rev() {
         let between = roster::load(&paths.roster_of(epoch), &Proto)?;
-        if between.digest() != previous || between.epoch() != epoch {
+        if between.digest() != expected_digest || between.epoch() != epoch {
             return Err(unlinked);
         }
-        previous = between.statement().previous;
+        expected_digest = between.statement().previous;
     }
-    if previous == known.digest() { Ok(()) } else { Err(unlinked) }
+    if expected_digest == known.digest() { Ok(()) } else { Err(unlinked) }
 }

@@ -13,14 +13,14 @@ use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, disk, executor, journal, survey};
 use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval once no problem has been found for [`CALM_AFTER`]. It must stay below the alerter's `NOTES_LAG`.
 const POLL_WHEN_CALM: Duration = Duration::from_secs(4);
 const CALM_AFTER: Duration = Duration::from_mins(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
 
 /// What only the warden can tell about its journal and the executor.
-pub(super) struct OwnState {
+pub(super) struct JournalAndExecutorState {
     /// The file to which the warden appends, if any.
     pub(super) journal_file: Option<File>,
     pub(super) is_executor_failing: watch::Receiver<bool>,
@@ -32,9 +32,9 @@ pub(super) async fn run(
     pager: Pager,
     tracker: ProblemTracker,
     metrics: WardenMetrics,
-    own_state: OwnState,
+    state: JournalAndExecutorState,
 ) {
-    let own_state = Arc::new(own_state);
+    let state = Arc::new(state);
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
     let mut calm_from = clock::now() + CALM_AFTER;
@@ -43,13 +43,13 @@ pub(super) async fn run(
     loop {
         let settings = Arc::clone(&settings);
         let metrics = metrics.clone();
-        let own_state = Arc::clone(&own_state);
+        let state = Arc::clone(&state);
         let policy = Arc::clone(&settings.policy);
         let node = SurveyedNode { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
         let disks_tracker = tracker.clone();
         let surveyed = tokio::task::spawn_blocking(move || {
-            disks_tracker.set_disks(disk::users::find_disk_use(&node, &settings.k3s_directories));
-            collect_problems(&settings, &node, &metrics, &own_state)
+            disks_tracker.set_disks(disk::users::find_disk_dependencies(&node, &settings.k3s_directories));
+            collect_problems(&settings, &node, &metrics, &state)
         });
         let surveyed = surveyed.await;
         let problems = surveyed.unwrap_or_else(|error| {
@@ -72,12 +72,12 @@ pub(super) async fn run(
         if !problems.is_empty() {
             calm_from = now + CALM_AFTER;
         }
-        tracker.set_surveyed(problems);
+        tracker.set_surveyed_problems(problems);
 
         let interval = if now < quick_until {
             POLL_AT_START
         } else if now < calm_from {
-            POLL
+            POLL_INTERVAL
         } else {
             POLL_WHEN_CALM
         };
@@ -90,18 +90,18 @@ fn collect_problems(
     settings: &WardenSettings,
     node: &SurveyedNode,
     metrics: &WardenMetrics,
-    own_state: &OwnState,
+    state: &JournalAndExecutorState,
 ) -> Vec<Problem> {
-    let posts = staffing::count_posts(&node.policy);
-    if posts > 0 {
-        metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
+    let post_count = staffing::count_posts(&node.policy);
+    if post_count > 0 {
+        metrics.set_staffing((settings.file_readers.staffing)(&node.paths, post_count));
     }
 
-    let lost_journal = own_state.journal_file.as_ref().and_then(|file| journal::lost_file_problem(&node.paths, file));
-    let is_executor_failing = *own_state.is_executor_failing.borrow();
+    let lost_journal = state.journal_file.as_ref().and_then(|file| journal::lost_file_problem(&node.paths, file));
+    let is_executor_failing = *state.is_executor_failing.borrow();
     let executor = executor::executor_problem(node, is_executor_failing);
 
-    let others: Vec<_> = settings.sources.problems.iter().flat_map(|source| source(node)).collect();
-    let surveyed = survey(node, &others);
-    others.into_iter().chain(executor).chain(surveyed).chain(lost_journal).collect()
+    let extension_problems: Vec<_> = settings.file_readers.problems.iter().flat_map(|source| source(node)).collect();
+    let surveyed = survey(node, &extension_problems);
+    extension_problems.into_iter().chain(executor).chain(surveyed).chain(lost_journal).collect()
 }

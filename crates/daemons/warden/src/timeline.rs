@@ -14,11 +14,11 @@ use zeta_bft_net::v1;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EventKind {
+enum TimelineEventKind {
     /// A change of repair state, from the first state to the second.
-    Change(StateName, StateName),
+    StateChange(StateName, StateName),
     Vote,
-    Fact,
+    Other,
 }
 
 #[derive(Debug)]
@@ -26,12 +26,12 @@ struct TimelineEvent {
     wall_ms: u64,
     episode: Option<EpisodeId>,
     text: String,
-    kind: EventKind,
+    kind: TimelineEventKind,
 }
 
 impl TimelineEvent {
     fn state_change(&self) -> Option<(StateName, StateName)> {
-        if let EventKind::Change(from, to) = self.kind { Some((from, to)) } else { None }
+        if let TimelineEventKind::StateChange(from, to) = self.kind { Some((from, to)) } else { None }
     }
 }
 
@@ -53,7 +53,7 @@ impl Timelines {
 
     /// Records a change of repair state. If it ends a suspicion that never reached a quorum, removes that suspicion
     /// instead.
-    pub(super) fn add_change(
+    pub(super) fn add_state_change(
         &mut self,
         subject: &SubjectName,
         wall_ms: u64,
@@ -65,23 +65,26 @@ impl Timelines {
             return;
         }
         let text = format!("{} → {} ({})", state_text(from), state_text(to), reason_text(reason));
-        self.push(subject, TimelineEvent { wall_ms, episode: Some(episode), text, kind: EventKind::Change(from, to) });
+        self.push(
+            subject,
+            TimelineEvent { wall_ms, episode: Some(episode), text, kind: TimelineEventKind::StateChange(from, to) },
+        );
     }
 
     /// Records an event. If it is the end of a repair, `step` is the name of that repair's step.
     pub(super) fn record_event(&mut self, wall_ms: u64, event: &WardenEvent, step: Option<&str>) {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
-                self.add_change(subject, wall_ms, (*from, *to), *episode, reason.as_str());
+                self.add_state_change(subject, wall_ms, (*from, *to), *episode, reason.as_str());
             }
             WardenEvent::VoteCounted { subject, persona, kind } => {
-                self.add_unless_repeated(subject, wall_ms, EventKind::Vote, format!("{persona} votes {kind}"));
+                self.add_unless_repeated(subject, wall_ms, TimelineEventKind::Vote, format!("{persona} votes {kind}"));
             }
             WardenEvent::Refused { subject, reason } => {
                 self.add_unless_repeated(
                     subject,
                     wall_ms,
-                    EventKind::Fact,
+                    TimelineEventKind::Other,
                     format!("repair not started: {}", refusal_text(reason)),
                 );
             }
@@ -93,7 +96,7 @@ impl Timelines {
                     took.as_millis(),
                     detection.as_millis()
                 );
-                self.add_unless_repeated(subject, wall_ms, EventKind::Fact, text);
+                self.add_unless_repeated(subject, wall_ms, TimelineEventKind::Other, text);
             }
             WardenEvent::SessionOpened { persona, incarnation } => {
                 self.add_for_persona(persona, wall_ms, &format!("{persona}'s agent opened session {incarnation}"));
@@ -110,7 +113,7 @@ impl Timelines {
         let episode = Some(record.receipt.episode);
         self.push(
             &record.receipt.subject,
-            TimelineEvent { wall_ms, episode, text: record.headline(), kind: EventKind::Fact },
+            TimelineEvent { wall_ms, episode, text: record.headline(), kind: TimelineEventKind::Other },
         );
     }
 
@@ -118,7 +121,7 @@ impl Timelines {
         self.add_unless_repeated(
             subject,
             wall_ms,
-            EventKind::Fact,
+            TimelineEventKind::Other,
             format!("page ({}): {text}", cause.replace('_', " ")),
         );
     }
@@ -139,13 +142,16 @@ impl Timelines {
         self.subjects.iter().find(|(_, entries)| has_episode(entries)).map(|(subject, _)| subject)
     }
 
+    /// Adds an entry to the timelines of both the persona's wrapper and its agent.
     fn add_for_persona(&mut self, persona: &PersonaId, wall_ms: u64, text: &str) {
         for subject in [SubjectName::wrapper(persona), SubjectName::agent(persona)] {
-            self.add_unless_repeated(&subject, wall_ms, EventKind::Fact, text.to_owned());
+            self.add_unless_repeated(&subject, wall_ms, TimelineEventKind::Other, text.to_owned());
         }
     }
 
-    fn add_unless_repeated(&mut self, subject: &SubjectName, wall_ms: u64, kind: EventKind, text: String) {
+    /// Appends an entry in the episode of the newest one, unless the same text is already listed since the last state
+    /// change.
+    fn add_unless_repeated(&mut self, subject: &SubjectName, wall_ms: u64, kind: TimelineEventKind, text: String) {
         let Some(entries) = self.subjects.get(subject) else { return };
         let episode = entries.back().and_then(|entry| entry.episode);
         let mut since_last_change = entries.iter().rev().take_while(|entry| entry.state_change().is_none());
@@ -159,15 +165,16 @@ impl Timelines {
     /// the timeline. Returns whether it did.
     fn forget_suspicion(&mut self, subject: &SubjectName) -> bool {
         let Some(entries) = self.subjects.get_mut(subject) else { return false };
-        let mut changes = entries.iter().enumerate().rev().filter_map(|(at, entry)| Some((at, entry.state_change()?)));
+        let mut changes =
+            entries.iter().enumerate().rev().filter_map(|(index, entry)| Some((index, entry.state_change()?)));
         if changes.next().is_none_or(|(_, last)| last != (StateName::Healthy, StateName::Suspect)) {
             return false;
         }
         // Also remove the vote that made the subject suspect. That vote was recorded before the state change, so cut
         // back to the previous state change.
-        let before = changes.next().map_or(0, |(at, _)| at + 1);
-        let since = entries.split_off(before);
-        entries.extend(since.into_iter().filter(|entry| entry.kind == EventKind::Fact));
+        let cut_index = changes.next().map_or(0, |(index, _)| index + 1);
+        let removed = entries.split_off(cut_index);
+        entries.extend(removed.into_iter().filter(|entry| entry.kind == TimelineEventKind::Other));
         true
     }
 
@@ -187,6 +194,7 @@ fn state_text(state: StateName) -> &'static str {
     if state == StateName::Healthy { "idle" } else { state.as_str() }
 }
 
+/// The display text for the label of a state change's reason.
 fn reason_text(label: &str) -> String {
     let text = match StateReason::from_word(label) {
         Some(StateReason::Quorum) => "quorum reached",
@@ -203,6 +211,7 @@ fn reason_text(label: &str) -> String {
     text.replace('_', " ")
 }
 
+/// The display text for the label of a refused repair's reason.
 fn refusal_text(label: &str) -> String {
     let text = match Refusal::from_word(label) {
         Some(Refusal::OtherIncarnation) => "the unit has restarted",

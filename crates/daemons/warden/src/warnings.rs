@@ -12,7 +12,7 @@ use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::warnings::{self, WarningReports};
 
-const POLL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval if no subject is probed. Only warnings about the rest of the node remain then, which are less urgent.
 const POLL_WITHOUT_PROBES: Duration = Duration::from_secs(12);
 
@@ -25,7 +25,7 @@ pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pa
     let mut alarm = Alarm::new();
     loop {
         let mut problems = Vec::new();
-        let mut all = BTreeMap::new();
+        let mut reports_by_subject = BTreeMap::new();
         for subject in &probed {
             let reports = WarningReports::read(&settings.paths, &roster, subject);
             problems.extend(
@@ -34,15 +34,15 @@ pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pa
                     .into_iter()
                     .map(|(cause, warning)| warnings::warning_problem(&warning, cause, subject)),
             );
-            all.insert(subject.to_string(), reports);
+            reports_by_subject.insert(subject.to_string(), reports);
         }
 
         let node_reports = WarningReports::read_for_node(&settings.paths, &roster);
         tracker.set_warnings(problems);
         tracker.set_node_warnings(node_reports.agreed_warnings());
-        all.insert(WarningReports::NODE.to_owned(), node_reports);
-        pager.set_warnings(all);
+        reports_by_subject.insert(WarningReports::NODE.to_owned(), node_reports);
+        pager.set_warnings(reports_by_subject);
 
-        alarm.sleep_until_multiple(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL }).await;
+        alarm.sleep_until_multiple(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL_INTERVAL }).await;
     }
 }

@@ -49,7 +49,7 @@ pub(crate) struct DiskMonitor {
     pub roots: Vec<PathBuf>,
     /// Oldest first.
     samples: Mutex<VecDeque<DiskSample>>,
-    full: Mutex<BTreeSet<String>>,
+    full_mount_points: Mutex<BTreeSet<String>>,
 }
 
 impl DiskMonitor {
@@ -64,17 +64,17 @@ impl DiskMonitor {
 
     /// Samples the file systems of `roots`. It blocks on a hung mount.
     pub fn sample(&self) {
-        for space in self.roots.iter().filter_map(|root| DiskSample::read(root)) {
-            self.record(space);
+        for sample in self.roots.iter().filter_map(|root| DiskSample::read(root)) {
+            self.record(sample);
         }
 
-        let full = self.roots.iter().filter_map(|root| FullDisk::detect(root)).map(|disk| disk.key()).collect();
-        *self.full.lock().unwrap_or_else(PoisonError::into_inner) = full;
+        let full = self.roots.iter().filter_map(|root| FullDisk::detect(root)).map(|disk| disk.problem_key()).collect();
+        *self.full_mount_points.lock().unwrap_or_else(PoisonError::into_inner) = full;
     }
 
     /// The mount points of those `roots` that were out of space or inodes at the last sample.
     pub fn full_mounts(&self) -> BTreeSet<String> {
-        self.full.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.full_mount_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn is_any_full(&self) -> bool {
@@ -82,16 +82,16 @@ impl DiskMonitor {
     }
 
     /// Adds a sample, and drops those that are older than [`SAMPLE_WINDOW`].
-    pub fn record(&self, space: DiskSample) {
+    pub fn record(&self, sample: DiskSample) {
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        samples.retain(|old| space.at.saturating_since(old.at) <= SAMPLE_WINDOW);
-        samples.push_back(space);
+        samples.retain(|old| sample.at.saturating_since(old.at) <= SAMPLE_WINDOW);
+        samples.push_back(sample);
     }
 
     /// The latest of the device's samples with the most free space. Growth is measured from this sample, so that space
     /// freed earlier in the window does not hide it.
     pub fn emptiest_sample(&self, device: u64) -> Option<DiskSample> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        samples.iter().filter(|space| space.device == device).max_by_key(|space| space.free).copied()
+        samples.iter().filter(|sample| sample.device == device).max_by_key(|sample| sample.free).copied()
     }
 }

@@ -13,8 +13,8 @@ use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::{OutputCapture, TickReport, configured_patterns};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{
-    CliRun, JudgeHistory, PersonaHistory, PersonaTask, SettingsEvidence, SettingsFacts, TickObservation, TickVerdict,
-    judge_tick, may_start_model,
+    CliRun, CliSettingsState, JudgeHistory, PersonaHistory, PersonaTask, SettingsEvidence, TickObservation,
+    TickVerdict, judge_tick, may_start_model,
 };
 use zeta_bft_rollback::RollbackKeeper;
 
@@ -31,6 +31,7 @@ pub(super) struct TickJudge {
 }
 
 impl TickJudge {
+    /// Loads the stored histories of the wrapper's persona and its guests.
     pub fn open(config: &WrapperConfig) -> Self {
         let file = counts_file::path(&config.paths, &config.persona).with_extension("tools.json");
         let histories = counts_file::read_or_default(&file);
@@ -42,19 +43,23 @@ impl TickJudge {
     }
 
     /// Whether the job's model may be started with these settings.
-    pub fn allows_run(&mut self, job: &TickJob, settings: &SettingsFacts) -> bool {
+    pub fn allows_run(&mut self, job: &TickJob, settings: &CliSettingsState) -> bool {
         let is_allowed = match job.role {
             TickRole::Own | TickRole::OwnOnOtherCli => may_start_model(self.history_mut(&job.persona), settings),
-            TickRole::Guest => !settings.is_halted,
+            TickRole::Guest => !settings.blocks_model_start,
         };
         // Without its working directory the CLI cannot start, so the attempt is harmless and reports that cause.
         is_allowed || obstacle::lacks_working_dir(&job.wrapper.settings)
     }
 
     /// The verdict on a tick for which the settings allowed no run.
-    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: SettingsFacts) -> TickVerdict {
-        self.decide(job, &mut JudgeHistory::default(), &TickObservation { settings, ..TickObservation::default() })
-            .await
+    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: CliSettingsState) -> TickVerdict {
+        self.judge_and_store(
+            job,
+            &mut JudgeHistory::default(),
+            &TickObservation { settings, ..TickObservation::default() },
+        )
+        .await
     }
 
     /// Gives the verdict on a tick that has run, and stores the new histories of the persona, its CLI and its settings.
@@ -68,23 +73,23 @@ impl TickJudge {
         let capture = &finished.run.capture;
         let failed_call = capture.failed_call().map(|call| failed_call::describe(call, &job.env));
         let run = CliRun {
-            reading: finished.report.reading,
-            ended: finished.run.ended,
+            classification: finished.report.classification,
+            process_end: finished.run.ended,
             duration: finished.run.duration,
             error_line: finished.report.error_line.as_deref(),
             obstacle: findings.obstacle,
             login_fault: finished.report.login_fault,
             has_known_cause: matches_configured_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
-            ends_wrapper: finished.ends_wrapper,
+            keeps_ending_wrapper: finished.ends_wrapper,
             has_crashed_at_start: finished.report.has_crashed_at_start,
-            is_silent: finished.start == StartupState::Failed,
-            has_room_again: finished.has_room_again,
+            is_silent: finished.startup == StartupState::Failed,
+            has_disk_space_again: finished.has_regained_disk_space,
             ends_at_cost_limit: finished.ends_at_cost_limit,
             tools: capture.tool_use(),
             failed_call: failed_call.as_deref(),
             shell_error: findings.shell_error.as_deref(),
-            program: finished.program.as_deref(),
+            program: finished.program_fingerprint.as_deref(),
         };
 
         let mut history = JudgeHistory::default();
@@ -97,27 +102,27 @@ impl TickJudge {
         let RollbackKeeper { cli, settings } = keeper;
         if job.role == TickRole::Guest {
             observed.settings.changes = settings.after_tick(SettingsEvidence::Unrelated).await.changes;
-            return self.decide(job, &mut history, &observed).await;
+            return self.judge_and_store(job, &mut history, &observed).await;
         }
 
-        let result = result_for_settings(&run, capture);
+        let evidence = settings_evidence(&run, capture);
         observed.has_custom_repair = job.wrapper.has_custom_repair;
         observed.has_installer = cli.was_installer_running();
         observed.is_scan_late = cli.is_scan_late();
         observed.is_installing =
-            cli.is_installing() || (result != SettingsEvidence::Good && cli.has_changed_since_scan().await);
-        observed.settings = settings.after_tick(result).await;
+            cli.is_installing() || (evidence != SettingsEvidence::Good && cli.has_changed_since_scan().await);
+        observed.settings = settings.after_tick(evidence).await;
         history.cli = cli.history(self.history_mut(&job.persona));
         history.restore = settings.restore_attempt();
 
-        let verdict = self.decide(job, &mut history, &observed).await;
+        let verdict = self.judge_and_store(job, &mut history, &observed).await;
         cli.store_history(history.cli, verdict.saves_cli);
         settings.apply_verdict(history.restore, &verdict).await;
         verdict
     }
 
     /// Gives the verdict on `observed`, and updates `history`. `history.persona` is loaded and stored here.
-    async fn decide(
+    async fn judge_and_store(
         &mut self,
         job: &TickJob,
         history: &mut JudgeHistory,
@@ -161,15 +166,18 @@ fn identify_task(job: &TickJob) -> PersonaTask {
 }
 
 /// Whether the tick's error line matches a configured pattern that has the tick's reason.
-fn matches_configured_pattern(job: &TickJob, TickReport { reading, error_line, .. }: &TickReport) -> bool {
+fn matches_configured_pattern(
+    job: &TickJob,
+    TickReport { classification: reading, error_line, .. }: &TickReport,
+) -> bool {
     let mut configured =
         configured_patterns(&job.wrapper.settings.patterns).filter(|pattern| pattern.reason == reading.reason);
     error_line.as_ref().is_some_and(|line| configured.any(|pattern| pattern.regex.is_match(line)))
 }
 
 /// What the run shows about the settings with which it began.
-fn result_for_settings(run: &CliRun<'_>, capture: &OutputCapture) -> SettingsEvidence {
+fn settings_evidence(run: &CliRun<'_>, capture: &OutputCapture) -> SettingsEvidence {
     let has_started = capture.tool_calls().is_some() || !capture.answer().is_empty();
-    let stderr = if run.reading.fault.is_some() { capture.stderr().lines() } else { Vec::new() };
-    run.result_for_settings(has_started, &stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"))
+    let stderr = if run.classification.fault.is_some() { capture.stderr().lines() } else { Vec::new() };
+    run.settings_evidence(has_started, &stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"))
 }

@@ -74,15 +74,15 @@ pub struct WrapperConfig {
     pub paths: Paths,
     pub settings: PersonaSettings,
     /// The committee's uids. Each has reserved connections on the socket, which other users cannot take.
-    pub users: Vec<u32>,
+    pub committee_uids: Vec<u32>,
     /// The uid of this persona's agent. `None` under `zeta-bft up`, which runs everything as one user.
     pub agent_uid: Option<u32>,
     /// The guard posts' configuration. If set, the wrapper runs ticks only when a post asks.
     pub posts: Option<Arc<PostsConfig>>,
     /// The agents' ping interval.
-    pub ping: Duration,
+    pub ping_interval: Duration,
     /// The failed ticks in a row after which the agents vote.
-    pub broken_ticks: u32,
+    pub broken_ticks_to_vote: u32,
     /// Reads the configured mode, which applies while the warden does not answer. A change of mode restarts no wrapper.
     pub read_mode: fn(&Paths) -> Option<Mode>,
     /// Reads the directories in which a guarded k3s needs more free space. Guarding it restarts no wrapper.
@@ -178,7 +178,8 @@ pub async fn run(
     // With guard posts, send keep-alive pings often. If a post stops responding, its connection then closes quickly,
     // and the wrapper stops the tick that the post started.
     let keep_alive = if hosting.is_some() { server::KEEP_ALIVE } else { server::QUIET_KEEP_ALIVE };
-    let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes, keep_alive)?;
+    let mut server =
+        server::serve(&socket, SOCKET_MODE, config.committee_uids.iter().copied(), &services, routes, keep_alive)?;
 
     let address_file = config.paths.metrics_address(&format!("wrap-{}", config.persona));
     let scrape = http::serve(
@@ -195,7 +196,7 @@ pub async fn run(
     let work = work::WorkTracker::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
     let schedule = TickSchedule { work, quiet, login: login::LoginWatch::default(), blocks: DiskBlocks::open(&config) };
     let disks = Arc::new(DiskMonitor::new(&config.paths, config.settings.working_dir.as_deref()));
-    let parts = tick::TickPipeline::new(
+    let pipeline = tick::TickPipeline::new(
         schedule,
         keeper,
         judge::TickJudge::open(&config),
@@ -203,8 +204,8 @@ pub async fn run(
         Arc::clone(&disks),
     );
     let mut ticking = match hosting {
-        Some((host, ticks)) => tokio::spawn(host::run(parts, host, ticks, server.file().clone())),
-        None => tokio::spawn(tick_loop::run(parts, job, server.file().clone())),
+        Some((host, ticks)) => tokio::spawn(host::run(pipeline, host, ticks, server.file().clone())),
+        None => tokio::spawn(tick_loop::run(pipeline, job, server.file().clone())),
     };
 
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
@@ -214,9 +215,9 @@ pub async fn run(
 
     // The pulse is a task of its own, so that its wake-ups do not poll the branches of the `select!` below.
     let mut pulse = tokio::task::JoinSet::new();
-    pulse.spawn(pulse::keep_writing(socket.clone(), config.ping, progress.clone()));
+    pulse.spawn(pulse::keep_writing(socket.clone(), config.ping_interval, progress.clone()));
 
-    let end = tokio::select! {
+    let exit = tokio::select! {
         () = shutdown => Ok(WrapperExit::Stopped),
         () = server.ended() => Err(WrapperError::Ended("the server")),
         _ = &mut ticking => Err(if server.file().is_there() {
@@ -232,7 +233,7 @@ pub async fn run(
     drop(pulse);
     tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");
-    if matches!(end, Ok(WrapperExit::Stopped)) {
+    if matches!(exit, Ok(WrapperExit::Stopped)) {
         // Send STOPPING=1 only on a clean shutdown. After a failure, systemd would take it for a deliberate stop.
         notify(&[sd_notify::NotifyState::Stopping]);
     }
@@ -246,7 +247,7 @@ pub async fn run(
     // Stop the ticks and the servers concurrently, because the service manager waits only 5 s.
     let _ = tokio::join!(ticks, server.stop(), tokio::time::timeout(DRAIN_TIMEOUT, scrape.task));
     answering.abort();
-    end
+    exit
 }
 
 async fn until_stopped(mut stopped: watch::Receiver<bool>) {

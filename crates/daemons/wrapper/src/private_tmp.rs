@@ -13,7 +13,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::{ProblemKind, Severity};
 
 /// systemd's `RUN_SYSTEMD_EMPTY`.
-const STAND_IN: &str = "/run/systemd/empty";
+const EMPTY_STAND_IN: &str = "/run/systemd/empty";
 /// No CLI works without this directory.
 pub(crate) const TMP: &str = "/tmp";
 const VAR_TMP: &str = "/var/tmp";
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// read-only does not count as missing.
 pub(crate) fn is_missing(directory: &str) -> bool {
     let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    identity(STAND_IN).is_some_and(|stand_in| identity(directory) == Some(stand_in))
+    identity(EMPTY_STAND_IN).is_some_and(|stand_in| identity(directory) == Some(stand_in))
 }
 
 /// Asks the warden for the mount points of the full file systems that may hold the node's `directory`. Returns `None`
@@ -62,11 +62,11 @@ pub(crate) async fn wait_for_free_space(paths: &Paths, is_ticking: impl Fn() -> 
     }
 }
 
-/// Whether the mount table shows `directory` on a read-only mount.
-fn is_read_only(table: &str, directory: &str) -> bool {
-    let mounts = table.lines().filter_map(|line| MountInfo::from_line(line).ok());
-    let above = mounts.filter(|mount| Path::new(directory).starts_with(&mount.mount_point));
-    let Some(mount) = above.max_by_key(|mount| mount.mount_point.as_os_str().len()) else { return false };
+/// Whether the deepest mount that holds `directory` is read-only, according to a `mountinfo` table.
+fn is_read_only(mount_table: &str, directory: &str) -> bool {
+    let mounts = mount_table.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    let enclosing = mounts.filter(|mount| Path::new(directory).starts_with(&mount.mount_point));
+    let Some(mount) = enclosing.max_by_key(|mount| mount.mount_point.as_os_str().len()) else { return false };
 
     mount.mount_options.contains_key("ro")
         || ["ro", "emergency_ro"].iter().any(|option| mount.super_options.contains_key(*option))

@@ -34,7 +34,7 @@ const REAP_INTERVAL: Duration = Duration::from_secs(2);
 /// How often to check whether a tick's CLI has retried its request for too long.
 const RETRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for remaining output after all processes have exited.
-const OUTPUT_DRAIN: Duration = Duration::from_millis(500);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How a command ended, and what it printed.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(super) struct CommandRun {
 
 impl CommandRun {
     pub fn outcome(&self) -> FinishedRun<'_> {
-        self.capture.outcome(self.ended, self.duration)
+        self.capture.to_finished_run(self.ended, self.duration)
     }
 
     /// Why the command did not start, or else the most informative line of its output.
@@ -106,15 +106,15 @@ pub(super) struct CommandRunner<'a> {
 }
 
 impl CommandRunner<'_> {
-    /// Runs a check for at most `total`. `None` if the wrapper is stopped first.
-    pub async fn run_check(&self, argv: &[String], total: Duration) -> Option<CommandRun> {
-        let limits = TimeLimits { total, after_success: None };
-        self.run_as(RunPurpose::Check, argv, limits, OutputCapture::default()).await
+    /// Runs a check for at most `time_limit`. `None` if the wrapper is stopped first.
+    pub async fn run_check(&self, argv: &[String], time_limit: Duration) -> Option<CommandRun> {
+        let limits = TimeLimits { total: time_limit, after_success: None };
+        self.run_command(RunPurpose::Check, argv, limits, OutputCapture::default()).await
     }
 
     /// Runs `argv` until it exits or a limit or a watch stops it, and then kills the processes that it has left behind.
     /// Returns `None` if the wrapper is stopped first.
-    pub async fn run_as(
+    pub async fn run_command(
         &self,
         purpose: RunPurpose<'_>,
         argv: &[String],
@@ -132,7 +132,7 @@ impl CommandRunner<'_> {
 
         let began_at = zeta_bft_host::clock::now();
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
-        let oom_kills_before = cgroup::oom_kills();
+        let oom_kills_before = cgroup::oom_kill_count();
 
         let mut child = match command.spawn() {
             Ok(child) => child,
@@ -220,23 +220,25 @@ impl CommandRunner<'_> {
             tracing::error!(persona = %self.persona, processes = survivors, "processes of the tick survived SIGKILL");
         }
         // Unfinished readers are aborted when `readers` is dropped.
-        let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
+        let _ =
+            tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, async { while readers.join_next().await.is_some() {} }).await;
 
         let mut capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
-        capture.mask_answer(|answer| secrets.mask_values(answer));
+        capture.mask_answer(|answer| secrets.mask_known_values(answer));
         if let Some(watches) = watches {
             watches.spent.send_replace(RunSpending::from_capture(&capture));
         }
 
         let mut ended = ended?;
         if let Some(before) = oom_kills_before
-            && cgroup::oom_kills().is_some_and(|now| now > before)
+            && cgroup::oom_kill_count().is_some_and(|now| now > before)
         {
             ended = ended.without_memory(cgroup::is_memory_half_used());
         }
         Some(CommandRun { began_at, duration, silence, ended, capture, spawn_error: None })
     }
 
+    /// Builds the command for `argv` in a process group of its own, with piped output and the persona's environment.
     fn build_command(&self, argv: &[String]) -> Command {
         let program = argv.first().map_or("", String::as_str);
         let arguments = argv.iter().skip(1);
@@ -304,20 +306,21 @@ async fn until_retried_too_long(
 }
 
 /// Waits for the command to exit. Unless it runs beside a tick, also reaps orphans while it waits.
-async fn wait_for_exit(child: &mut Child, is_beside_tick: bool) -> ProcessEnd {
+async fn wait_for_exit(child: &mut Child, runs_beside_tick: bool) -> ProcessEnd {
     loop {
         match tokio::time::timeout(REAP_INTERVAL, child.wait()).await {
             Ok(Ok(status)) => {
                 // An exited process has either a status code or a signal.
-                return status
-                    .code()
-                    .map_or_else(|| ProcessEnd::Signalled(status.signal().unwrap_or(0)), ProcessEnd::Exited);
+                return match status.code() {
+                    Some(code) => ProcessEnd::Exited(code),
+                    None => ProcessEnd::Signalled(status.signal().unwrap_or(0)),
+                };
             }
             Ok(Err(error)) => {
                 tracing::error!(%error, "cannot wait for the tick's process");
                 return ProcessEnd::Signalled(0);
             }
-            Err(_) if is_beside_tick => {}
+            Err(_) if runs_beside_tick => {}
             Err(_) => tree::reap_orphans(Some(child)).await,
         }
     }

@@ -22,24 +22,24 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
 pub(super) const NO_SUBJECT: &str = "none";
 
-/// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
-pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
-    let limit = if slowness::is_reported(paths.run()) { LONG_TIMEOUT } else { TIMEOUT };
-    if let Some(view) = fetch_view(paths, None, limit).await
-        && let Some(subject) = most_relevant_repair(&view, own)
+/// Asks the warden which subject is under repair. `own_subject` is the caller's subject, which is never reported.
+pub(crate) async fn subject_under_repair(paths: &Paths, own_subject: &str) -> String {
+    let timeout = if slowness::is_slow_node_reported(paths.run()) { LONG_TIMEOUT } else { TIMEOUT };
+    if let Some(view) = fetch_view(paths, None, timeout).await
+        && let Some(subject) = most_relevant_subject_under_repair(&view, own_subject)
     {
         return subject.name.clone();
     }
     NO_SUBJECT.to_owned()
 }
 
-/// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
-/// subject. False if the warden does not answer.
-pub(crate) async fn is_repair_allowed(paths: &Paths, own: &str) -> bool {
+/// Whether the caller may repair its own subject, `own_subject`: the warden must be in act mode, and no hold may cover
+/// that subject. False if the warden does not answer.
+pub(crate) async fn is_repair_allowed(paths: &Paths, own_subject: &str) -> bool {
     let Some(view) = fetch_view(paths, None, LONG_TIMEOUT).await else { return false };
 
     // A hold without a subject covers all subjects.
-    let is_held = view.holds.iter().any(|hold| hold.subject.as_ref().is_none_or(|held| held == own));
+    let is_held = view.holds.iter().any(|hold| hold.subject.as_ref().is_none_or(|held| held == own_subject));
     view.mode == Mode::Act && !is_held
 }
 
@@ -49,14 +49,19 @@ pub(crate) async fn warden_mode(paths: &Paths) -> Option<Mode> {
     Some(if view.mode == Mode::Observe { Mode::Observe } else { Mode::Act })
 }
 
-/// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
-pub(crate) async fn wait_for_untested_repair(paths: &Paths, own: &str, tested: Option<String>) -> String {
+/// Waits until a repair of the caller's subject, other than `tested_repair`, needs a tick to show whether it helped.
+/// Returns that repair's id.
+pub(crate) async fn wait_for_untested_repair(
+    paths: &Paths,
+    own_subject: &str,
+    tested_repair: Option<String>,
+) -> String {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if let Some(view) = fetch_view(paths, Some(own), LONG_TIMEOUT).await
-            && let Some(subject) = view.subjects.iter().find(|subject| subject.name == own)
+        if let Some(view) = fetch_view(paths, Some(own_subject), LONG_TIMEOUT).await
+            && let Some(subject) = view.subjects.iter().find(|subject| subject.name == own_subject)
             && let Some(repair) = untested_repair_id(subject)
-            && tested.as_ref() != Some(&repair)
+            && tested_repair.as_ref() != Some(&repair)
         {
             return repair;
         }
@@ -76,10 +81,10 @@ async fn fetch_view(paths: &Paths, subject: Option<&str>, limit: Duration) -> Op
 
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s
 /// and plain units, because a persona is more likely to work on those than on another persona.
-fn most_relevant_repair<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
+fn most_relevant_subject_under_repair<'a>(view: &'a QuorumView, own_subject: &str) -> Option<&'a SubjectView> {
     use StateName::{Acting, Reconciling, Settling};
     let is_under_repair = |subject: &SubjectView| matches!(subject.state, Known(Acting | Settling | Reconciling));
-    let mut subjects = view.subjects.iter().filter(|subject| is_under_repair(subject) && subject.name != own);
+    let mut subjects = view.subjects.iter().filter(|subject| is_under_repair(subject) && subject.name != own_subject);
     subjects.clone().find(|subject| subject.is_probed()).or_else(|| subjects.next())
 }
 
@@ -91,7 +96,7 @@ mod tests {
     async fn on_a_slow_node_a_tick_waits_longer_for_the_warden() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        slowness::simulate(&paths, Some(TIMEOUT)).unwrap();
+        slowness::simulate_slow_node(&paths, Some(TIMEOUT)).unwrap();
         std::fs::create_dir_all(paths.inspect_socket().parent().unwrap()).unwrap();
         let _silent_warden = std::os::unix::net::UnixListener::bind(paths.inspect_socket()).unwrap();
         let began = zeta_bft_host::clock::now();
@@ -115,7 +120,7 @@ mod tests {
             ],
             ..QuorumView::default()
         };
-        let name = |view: &QuorumView, own| most_relevant_repair(view, own).map(|s| s.name.clone());
+        let name = |view: &QuorumView, own| most_relevant_subject_under_repair(view, own).map(|s| s.name.clone());
         assert_eq!(name(&view("acting"), "otto").as_deref(), Some("k3s"));
         assert_eq!(name(&view("healthy"), "otto").as_deref(), Some("lior"));
         assert_eq!(name(&view("healthy"), "lior").as_deref(), Some("otto"));

@@ -23,9 +23,9 @@ const EXIT_GRACE: Duration = Duration::from_secs(15);
 pub(crate) struct FinishedTick {
     pub run: CommandRun,
     pub report: TickReport,
-    pub start: StartupState,
+    pub startup: StartupState,
     /// Identifies the CLI with which a tick of the wrapper's own persona began.
-    pub program: Option<String>,
+    pub program_fingerprint: Option<String>,
     /// Whether this stands for several runs, each of which ended its wrapper.
     pub ends_wrapper: bool,
     /// What the tick counts towards the daily cost limit, in millionths of a dollar.
@@ -34,7 +34,7 @@ pub(crate) struct FinishedTick {
     /// Set if the tick was ended because it was filling a file system.
     pub runaway: Option<RunawayTick>,
     /// Whether the CLI stayed silent although its disk, which was full during the run, has free space again.
-    pub has_room_again: bool,
+    pub has_regained_disk_space: bool,
 }
 
 impl FinishedTick {
@@ -42,13 +42,13 @@ impl FinishedTick {
         Self {
             run,
             report,
-            start: StartupState::Pending,
-            program: None,
+            startup: StartupState::Pending,
+            program_fingerprint: None,
             ends_wrapper: false,
             charge_micros: 0,
             ends_at_cost_limit: false,
             runaway: None,
-            has_room_again: false,
+            has_regained_disk_space: false,
         }
     }
 
@@ -101,7 +101,7 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
     let settings = &job.wrapper.settings;
     let runner = job.runner();
     let classifier = Classifier::new(job.harness, &job.argv, settings.vendor.as_str(), &settings.patterns);
-    let total = job.limit;
+    let total = job.time_limit;
     let limits = TimeLimits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
     let mut run = session::run_tick(job, limits, &watches, &classifier).await?;
 
@@ -109,10 +109,10 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
     let mut room = DiskSpaceState::Enough;
     if let Some(silence) = watches.silence {
         if run.capture.has_event() {
-            silence.record_event();
+            silence.record_first_event();
         }
-        start = *silence.start.borrow();
-        room = *silence.room.borrow();
+        start = *silence.startup.borrow();
+        room = *silence.disk_space.borrow();
     }
 
     let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
@@ -127,26 +127,26 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
         let report = classify(TimeZone::UTC);
         let finished =
             FinishedTick::stopped_for_disk(run, report, "the CLI printed no event, and its disk was full".to_owned());
-        return Some(FinishedTick { has_room_again: room == DiskSpaceState::Regained, ..finished });
+        return Some(FinishedTick { has_regained_disk_space: room == DiskSpaceState::Regained, ..finished });
     }
 
     // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
     // lookup is slow, because it lists the whole zone database.
     let mut report = classify(TimeZone::UTC);
-    if report.reading.fault == Some(FaultClass::Environment) {
+    if report.classification.fault == Some(FaultClass::Environment) {
         report = classify(TimeZone::system());
     }
     report.error_line = run.spawn_error.take().or(report.error_line).map(|line| own_secrets::mask(&line, runner.env));
 
-    if harness::wants_probe(run.outcome(), report.reading)
-        && let Some(argv) = &job.probe
+    if harness::wants_probe(run.outcome(), report.classification)
+        && let Some(argv) = &job.version_probe
     {
         let probed = probe::run(&runner, argv, probe::TIME_LIMIT).await?;
-        report.reading = harness::apply_probe_result(report.reading, probed.result);
+        report.classification = harness::apply_probe_result(report.classification, probed.result);
         report.error_line = probed.error_line.or(report.error_line);
     }
 
-    if report.reading.fault.is_some() && report.error_line.is_none() {
+    if report.classification.fault.is_some() && report.error_line.is_none() {
         let failure = match start {
             StartupState::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
             _ => describe_silent_failure(run.ended, total),
@@ -158,12 +158,12 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
             _ => failure,
         });
     }
-    Some(FinishedTick { start, ..FinishedTick::new(run, report) })
+    Some(FinishedTick { startup: start, ..FinishedTick::new(run, report) })
 }
 
 /// Runs the version probe in place of a skipped tick. A failed probe counts as a failed tick.
-pub(crate) async fn probe_only(job: &TickJob) -> Option<TickOutcome> {
-    let Some(argv) = &job.probe else { return Some(TickOutcome::Skipped) };
+pub(crate) async fn run_probe_instead(job: &TickJob) -> Option<TickOutcome> {
+    let Some(argv) = &job.version_probe else { return Some(TickOutcome::Skipped) };
     let probed = probe::run(&job.runner(), argv, probe::TIME_LIMIT).await?;
     if probed.result != VersionProbeResult::Fails {
         return Some(TickOutcome::Skipped);

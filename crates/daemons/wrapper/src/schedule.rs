@@ -14,13 +14,14 @@ use zeta_bft_status::overview::NodeOverview;
 
 /// Whether a tick runs the model, or else why it is skipped.
 pub(crate) enum ScheduleDecision {
-    Now,
+    RunNow,
     /// Nothing has changed within `quiet_interval`.
     Quiet,
     /// There is no work, or a daily limit is reached.
     Idle,
 }
 
+/// The state from which the wrapper decides whether a tick runs the model.
 pub(crate) struct TickSchedule {
     pub work: work::WorkTracker,
     pub quiet: quiet::QuietState,
@@ -38,7 +39,7 @@ impl TickSchedule {
     ) -> Option<ScheduleDecision> {
         let is_due = self.quiet.is_run_due(job, overview);
         if job.role != TickRole::Own {
-            return Some(if is_due { ScheduleDecision::Now } else { ScheduleDecision::Quiet });
+            return Some(if is_due { ScheduleDecision::RunNow } else { ScheduleDecision::Quiet });
         }
 
         if !is_due && !self.needs_test_run(job, keeper).await? {
@@ -46,22 +47,25 @@ impl TickSchedule {
             return Some(ScheduleDecision::Quiet);
         }
         if self.work.admit_tick(&job.runner()).await? {
-            return Some(ScheduleDecision::Now);
+            return Some(ScheduleDecision::RunNow);
         }
 
-        job.unless_stopped(keeper.cli.before_tick(false)).await?;
+        let may_undo_rollback = false;
+        job.unless_stopped(keeper.cli.before_tick(may_undo_rollback)).await?;
         Some(ScheduleDecision::Idle)
     }
 
-    /// Whether only a run of the model can show that a quiet persona still works.
+    /// Whether only a run of the model can show that a quiet persona still works: a question has failed, its CLI is on
+    /// trial or has changed, or it was logged out. `None` if the job is stopped first.
     async fn needs_test_run(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
         if self.quiet.has_failed_question() || keeper.cli.is_on_trial() {
             return Some(true);
         }
 
-        job.unless_stopped(keeper.cli.before_tick(false)).await?;
-        if self.quiet.expire_answers(clock::now()) {
-            self.login.files = None;
+        let may_undo_rollback = false;
+        job.unless_stopped(keeper.cli.before_tick(may_undo_rollback)).await?;
+        if self.quiet.expire_cli_answers(clock::now()) {
+            self.login.file_stamps = None;
         }
 
         if !self.quiet.cli_has_changed(job, keeper).await? {

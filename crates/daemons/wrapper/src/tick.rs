@@ -24,7 +24,7 @@ use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport};
 use zeta_bft_host::clock;
-use zeta_bft_judge::{SettingsEvidence, TickVerdict, hasten_if_damaged};
+use zeta_bft_judge::{SettingsEvidence, TickVerdict, schedule_now_if_settings_damaged};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::NodeOverview;
@@ -74,8 +74,8 @@ impl TickPipeline {
 
     /// Runs one tick: runs the model if it is due, inspects the node, and judges and publishes the result.
     pub async fn run_tick(&mut self, job: &mut TickJob) -> Option<CompletedTick> {
-        self.account_for_repairs(job).await?;
-        job.unless_stopped(self.review_disk_blocks(&job.wrapper)).await?;
+        self.apply_repair_state(job).await?;
+        job.unless_stopped(self.end_resolved_disk_blocks(&job.wrapper)).await?;
 
         if private_tmp::is_missing(private_tmp::TMP) {
             let report = run::disk_full_report(
@@ -95,9 +95,9 @@ impl TickPipeline {
         let overview = overview.as_ref();
         self.add_notices(job);
         let outcome = match self.schedule.decide(job, overview, &mut self.keeper).await? {
-            ScheduleDecision::Now => self.run_due_job(job, overview).await?,
+            ScheduleDecision::RunNow => self.run_due_job(job, overview).await?,
             // No tick has shown yet whether the CLI works, so run its version probe.
-            ScheduleDecision::Idle if !self.progress.has_result() => self.probe_only(job).await?,
+            ScheduleDecision::Idle if !self.progress.has_result() => self.run_probe_instead(job).await?,
             ScheduleDecision::Idle | ScheduleDecision::Quiet => TickOutcome::Skipped,
         };
         let mut finished = match outcome {
@@ -110,29 +110,29 @@ impl TickPipeline {
         };
 
         let history = self.judge.history_mut(&job.persona);
-        let is_new_program = history.is_new_program(finished.program.as_deref());
+        let is_new_program = history.is_new_program(finished.program_fingerprint.as_deref());
         let findings = self.inspector.inspect_run(job, &mut finished, history, &self.keeper.cli).await;
 
         let mut verdict = self.judge.judge_run(job, &finished, findings, &mut self.keeper).await;
         if job.role != TickRole::Guest {
             self.check_settings(job).await;
-            verdict = hasten_if_damaged(
+            verdict = schedule_now_if_settings_damaged(
                 verdict,
                 self.judge.history_mut(&job.persona),
                 &self.keeper.settings.facts_without_tick(),
             );
-            self.schedule.login.forget_if_doubtful(verdict.reading, is_new_program);
+            self.schedule.login.forget_if_doubtful(verdict.classification, is_new_program);
         }
 
         self.log.append(job, &finished, &verdict).await;
-        self.publish(job, &finished, &verdict).await;
+        self.publish_verdict(job, &finished, &verdict).await;
         self.update_schedule(job, overview, &finished, &verdict).await;
         Some(CompletedTick::Judged(finished, verdict))
     }
 
     /// Publishes a failure that kept a tick from beginning. It is not judged.
     pub async fn fail_without_run(&mut self, job: &TickJob, report: TickReport) -> CompletedTick {
-        let verdict = TickVerdict { error_line: report.error_line.clone(), ..TickVerdict::new(report.reading) };
+        let verdict = TickVerdict { error_line: report.error_line.clone(), ..TickVerdict::new(report.classification) };
         let finished = FinishedTick::without_run(report);
         self.log.append(job, &finished, &verdict).await;
         self.note_full_disks(job, &verdict).await;
@@ -142,7 +142,7 @@ impl TickPipeline {
     }
 
     /// Ends the blocks of personas whose disks have free space again.
-    pub async fn review_disk_blocks(&mut self, wrapper: &WrapperConfig) {
+    pub async fn end_resolved_disk_blocks(&mut self, wrapper: &WrapperConfig) {
         if !self.schedule.blocks.by_persona.is_empty() {
             self.schedule.blocks.end_resolved_blocks().await;
             self.write_notes(wrapper).await;
@@ -151,12 +151,12 @@ impl TickPipeline {
 
     /// Tells the job which subject is under repair, keeps a CLI that was rolled back from updating itself, and undoes a
     /// restore of the settings that has not helped.
-    async fn account_for_repairs(&mut self, job: &mut TickJob) -> Option<()> {
+    async fn apply_repair_state(&mut self, job: &mut TickJob) -> Option<()> {
         job.under_repair = repair_query::subject_under_repair(&job.wrapper.paths, job.wrapper.persona.as_str()).await;
         // A guest shares the CLI's installation, and so must not update it either.
         job.env.extend(self.keeper.cli.update_hold_variable().await);
 
-        if job.role == TickRole::Own && self.keeper.settings.wants_restore_undone() && may_repair(job).await {
+        if job.role == TickRole::Own && self.keeper.settings.should_undo_restore() && may_repair(job).await {
             self.keeper.settings.undo_restore().await;
         }
 
@@ -189,8 +189,8 @@ impl TickPipeline {
     /// Judges and publishes a tick whose settings allow no run.
     async fn refuse_tick(&mut self, job: &TickJob) -> CompletedTick {
         let verdict = self.judge.judge_refused_tick(job, self.keeper.settings.facts_without_tick()).await;
-        let finished = FinishedTick::without_run(TickReport::new(verdict.reading, None));
-        self.publish(job, &finished, &verdict).await;
+        let finished = FinishedTick::without_run(TickReport::new(verdict.classification, None));
+        self.publish_verdict(job, &finished, &verdict).await;
         if job.role == TickRole::Own {
             self.update_schedule(job, None, &finished, &verdict).await;
         }
@@ -198,8 +198,8 @@ impl TickPipeline {
     }
 
     /// Runs the version probe in place of the model. Unless it fails, the wrapper is reported as idle and healthy.
-    async fn probe_only(&mut self, job: &TickJob) -> Option<TickOutcome> {
-        let outcome = run::probe_only(job).await?;
+    async fn run_probe_instead(&mut self, job: &TickJob) -> Option<TickOutcome> {
+        let outcome = run::run_probe_instead(job).await?;
         if matches!(outcome, TickOutcome::Skipped) {
             self.progress.end_idle(clock::now());
         }
@@ -213,9 +213,9 @@ impl TickPipeline {
         brief::add_to_prompt(job, overview, !self.progress.has_result()).await;
 
         if job.role == TickRole::Own {
-            let may_undo = self.keeper.cli.wants_update_back() && may_repair(job).await;
+            let may_undo = self.keeper.cli.should_undo_rollback() && may_repair(job).await;
             job.unless_stopped(self.keeper.cli.before_tick(may_undo)).await?;
-            if let Some(runs) = self.keeper.cli.fatal_runs().await {
+            if let Some(runs) = self.keeper.cli.count_runs_that_killed_wrapper().await {
                 return Some(TickOutcome::Finished(FinishedTick::for_fatal_runs(runs).into()));
             }
             self.record_tested_setup(job).await?;
@@ -223,7 +223,7 @@ impl TickPipeline {
 
         let program = program::fingerprint(&job.argv, job.working_dir()).await;
         self.inspector.rules.set_program(program.clone());
-        job.cost_left_micros = job.cost_left_micros.or_else(|| self.schedule.work.cost_left());
+        job.cost_left_micros = job.cost_left_micros.or_else(|| self.schedule.work.cost_left_micros());
         let budget = self.spending.add_budget(job).await;
 
         // Read the settings last, because an edit during the checks above is not the persona's.
@@ -231,7 +231,7 @@ impl TickPipeline {
         if self.settings_allow_run(job).await {
             let mut finished = self.run_model(job).await?;
             self.spending.account_for_tick(job, budget, &mut finished).await;
-            finished.program = if job.role == TickRole::Own { program } else { None };
+            finished.program_fingerprint = if job.role == TickRole::Own { program } else { None };
             outcome = TickOutcome::Finished(finished.into());
         }
         if job.role == TickRole::Own {
@@ -243,11 +243,11 @@ impl TickPipeline {
     /// Records the release, the settings and the login that the run will test.
     async fn record_tested_setup(&mut self, job: &TickJob) -> Option<()> {
         self.keeper.cli.begin_run().await;
-        if let Some(argv) = &job.probe
+        if let Some(argv) = &job.version_probe
             && self.keeper.cli.needs_version_probe()
         {
-            let probed = probe::run(&job.runner(), argv, job.limit).await?;
-            self.keeper.cli.set_version(probed.result, &probed.output);
+            let probed = probe::run(&job.runner(), argv, job.time_limit).await?;
+            self.keeper.cli.record_version_probe(probed.result, &probed.output);
         }
         self.write_notes(&job.wrapper).await;
 
@@ -264,13 +264,14 @@ impl TickPipeline {
 
         let retries = RetryWatch::new(job.role != TickRole::Guest && self.keeper.settings.has_changed());
         let must_be_prompt = job.harness == job.wrapper.settings.harness && self.keeper.cli.must_start_promptly();
-        let (start, changes) = watch::channel(StartupState::Pending);
+        let (start, startup_changes) = watch::channel(StartupState::Pending);
         let run_dir = job.wrapper.paths.run().to_owned();
         let disks = Arc::clone(&self.disks);
-        let silence = SilenceWatch { must_be_prompt, run_dir, start, disks, room: watch::Sender::default() };
+        let silence =
+            SilenceWatch { must_be_prompt, run_dir, startup: start, disks, disk_space: watch::Sender::default() };
         let runaway = RunawayWatch::new(&job.wrapper, Arc::clone(&self.disks));
         let (spent, last_spent) = watch::channel(RunSpending::default());
-        let (last_output, outputs) = watch::channel(clock::now());
+        let (last_output, output_times) = watch::channel(clock::now());
         let watches = TickWatches {
             retries,
             silence: job.streams_events().then_some(silence),
@@ -281,7 +282,7 @@ impl TickPipeline {
         };
 
         let (finished, ()) =
-            tokio::join!(run::run_and_classify(job, watches), self.report_silence(job, changes, outputs));
+            tokio::join!(run::run_and_classify(job, watches), self.report_silence(job, startup_changes, output_times));
         let Some(finished) = finished else {
             let spent = last_spent.borrow().clone();
             self.schedule.work.charge(self.spending.account_for_interrupted_run(job, spent).await).await;
@@ -294,7 +295,7 @@ impl TickPipeline {
         }
         self.notes.is_silent &= finished.run.ended == ProcessEnd::TimedOut;
         if job.role == TickRole::Own {
-            self.keeper.cli.record_run(finished.start.is_prompt()).await;
+            self.keeper.cli.record_run(finished.startup.is_prompt()).await;
         }
         Some(finished)
     }
@@ -303,27 +304,27 @@ impl TickPipeline {
     async fn report_silence(
         &mut self,
         job: &TickJob,
-        start: watch::Receiver<StartupState>,
-        mut outputs: watch::Receiver<Timestamp>,
+        startup: watch::Receiver<StartupState>,
+        mut last_output: watch::Receiver<Timestamp>,
     ) {
-        let deadline = clock::now() + job.limit;
+        let deadline = clock::now() + job.time_limit;
         let mut is_running = true;
 
         while is_running {
             // This wait ends early only when the run drops its sender.
-            is_running = tokio::time::timeout(SILENCE_POLL_INTERVAL, outputs.wait_for(|_| false)).await.is_err();
+            is_running = tokio::time::timeout(SILENCE_POLL_INTERVAL, last_output.wait_for(|_| false)).await.is_err();
             let now = clock::now();
-            let silence = if is_running { now.saturating_since(*outputs.borrow()) } else { Duration::ZERO };
-            let left = deadline.saturating_since(now);
-            self.progress.metrics.set_silence(silence, is_running.then_some(left));
+            let silence = if is_running { now.saturating_since(*last_output.borrow()) } else { Duration::ZERO };
+            let time_left = deadline.saturating_since(now);
+            self.progress.metrics.set_silence(silence, is_running.then_some(time_left));
 
             let was_silent = self.notes.is_silent;
-            self.notes.is_silent = match *start.borrow() {
+            self.notes.is_silent = match *startup.borrow() {
                 StartupState::Overdue => true,
                 StartupState::Done { .. } => false,
                 StartupState::Pending | StartupState::Late | StartupState::Failed => was_silent,
             };
-            let has_changed = self.notes.record_silence(silence, left);
+            let has_changed = self.notes.record_silence(silence, time_left);
             if has_changed || self.notes.is_silent != was_silent {
                 self.notes.full_disks.extend(self.disks.full_mounts());
                 self.write_notes(&job.wrapper).await;
@@ -332,7 +333,7 @@ impl TickPipeline {
     }
 
     /// Shows the verdict to `status` and to the agents.
-    async fn publish(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &TickVerdict) {
+    async fn publish_verdict(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &TickVerdict) {
         // Write the notes first, because `status` uses them to explain the result.
         if job.role == TickRole::Own {
             self.notes.record_tick(job, finished, verdict);
@@ -345,7 +346,7 @@ impl TickPipeline {
     /// Records the file systems that are full as a tick ends, so that a page about such a disk can replace the page
     /// about the persona.
     async fn note_full_disks(&mut self, job: &TickJob, verdict: &TickVerdict) {
-        if verdict.reading.reason == Reason::DiskFull {
+        if verdict.classification.reason == Reason::DiskFull {
             let disks = Arc::clone(&self.disks);
             job.unless_stopped(tokio::task::spawn_blocking(move || disks.sample())).await;
         }
@@ -357,7 +358,7 @@ impl TickPipeline {
         }
     }
 
-    /// Tells the schedule how a tick went.
+    /// Tells the schedule how a tick went: whether it was good and, for the own persona, what it used and answered.
     async fn update_schedule(
         &mut self,
         job: &TickJob,
@@ -365,7 +366,7 @@ impl TickPipeline {
         finished: &FinishedTick,
         verdict: &TickVerdict,
     ) {
-        let is_good = verdict.reading.fault.is_none();
+        let is_good = verdict.classification.fault.is_none();
         self.schedule.quiet.record_tick(&job.persona, overview, is_good);
         if self.judge.history_mut(&job.persona).awaits_more_calls() {
             self.schedule.quiet.demand_tick(&job.persona);
@@ -391,13 +392,13 @@ impl TickPipeline {
             login_ends_ms: login::read_expiry_ms(&wrapper.settings).await,
             cli: self.keeper.cli.status_note(),
             settings: self.keeper.settings.notes(),
-            calls: history.calls_warning(),
-            stalled_calls: self.schedule.work.stall().and_then(|stall| history.cause_of_stall(stall.ticks)),
+            calls: history.failed_calls_warning(),
+            stalled_calls: self.schedule.work.stall().and_then(|stall| history.failed_calls_behind_stall(stall.ticks)),
             unloaded_rules: self
                 .inspector
                 .rules
                 .errors()
-                .find(|error| !self.keeper.settings.explains_error(error))
+                .find(|error| !self.keeper.settings.error_names_damaged_file(error))
                 .cloned(),
             has_only_own_rules: self.inspector.rules.has_only_own_deny_rules(),
             is_disk_full: self.disks.is_any_full(),

@@ -19,16 +19,17 @@ pub struct FailingNodes(pub BTreeMap<String, u64>);
 
 impl FailingNodes {
     /// Whether this set holds the failure of `node` that began at `since_ms`.
-    pub fn covers(&self, node: &str, since_ms: u64) -> bool {
+    pub fn contains_failure(&self, node: &str, since_ms: u64) -> bool {
         self.0.get(node) == Some(&since_ms)
     }
 }
 
-/// Returns the reason to trip the breaker, or `None` if there is none.
+/// Returns the reason to trip the breaker, if too many of the `enrolled` nodes are failing and at least one of the
+/// failures has not been acknowledged.
 pub(crate) fn trip_reason(failing: &FailingNodes, enrolled: usize, acknowledged: &FailingNodes) -> Option<String> {
     let count = failing.0.len();
     let too_many = count >= MIN_FAILING_NODES && count * 100 > enrolled * TRIP_PERCENT;
-    let is_new = failing.0.iter().any(|(node, since)| !acknowledged.covers(node, *since));
+    let is_new = failing.0.iter().any(|(node, since)| !acknowledged.contains_failure(node, *since));
     if !too_many || !is_new {
         return None;
     }

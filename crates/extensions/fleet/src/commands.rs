@@ -13,7 +13,7 @@ use crate::view::{FleetView, table};
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::output::{json_line, print, print_to_reader};
+use zeta_bft_cli::output::{json_line, print, print_if_open};
 use zeta_bft_cli::terminal::Terminal;
 
 /// How often `--watch` rereads the fleet's state.
@@ -32,16 +32,18 @@ pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch
         return Ok(ExitCode::from(view.exit_code()));
     }
 
-    let clear = if json { "" } else { Terminal::stdout().clear_screen() };
+    // On a terminal, redraw the screen every time. Elsewhere, print only when the state has changed.
+    let clear = if json { "" } else { Terminal::stdout().clear_screen_sequence() };
     let mut shown = None;
     loop {
         let summary = Some(view.without_ages());
         let should_print = summary != shown || !clear.is_empty();
-        if should_print && !print_to_reader(&format!("{clear}{}", render(&view)?))? {
+        if should_print && !print_if_open(&format!("{clear}{}", render(&view)?))? {
             return Ok(ExitCode::SUCCESS);
         }
         shown = summary;
 
+        // Retry until etcd answers. Taking `shown` reports an outage only once, and reprints the state after it.
         view = loop {
             tokio::time::sleep(WATCH_PAUSE).await;
             fleet.refresh(paths)?;

@@ -13,7 +13,7 @@ const QUICK_PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 pub struct FleetConnection {
     pub(crate) settings: FleetSettings,
-    pub(crate) own_key: Option<PublicKey>,
+    pub(crate) own_status_key: Option<PublicKey>,
     pub(crate) enrolment: Enrolment,
     pub(crate) store: FleetStore,
     pub(crate) probe_limit: Duration,
@@ -25,12 +25,12 @@ impl FleetConnection {
         let own_key = key.map(|key| key.public());
         let enrolment = identity::enrolment_with_self(paths, &settings, own_key)?;
         let store = identity::open_store(paths, &settings);
-        Ok(Self { store, settings, own_key, enrolment, probe_limit: QUICK_PROBE_LIMIT })
+        Ok(Self { store, settings, own_status_key: own_key, enrolment, probe_limit: QUICK_PROBE_LIMIT })
     }
 
     /// Reloads the node list and the certificates.
     pub(crate) fn refresh(&mut self, paths: &FleetPaths) -> Result<(), Failure> {
-        self.enrolment = identity::enrolment_with_self(paths, &self.settings, self.own_key)?;
+        self.enrolment = identity::enrolment_with_self(paths, &self.settings, self.own_status_key)?;
         self.store = identity::open_store(paths, &self.settings);
         Ok(())
     }

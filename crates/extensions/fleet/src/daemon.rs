@@ -23,7 +23,7 @@ use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use link::WardenClient;
 use member::EtcdLoop;
-use member_pages::MemberPager;
+use member_pages::DownMemberPager;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::Mode;
@@ -50,38 +50,39 @@ pub async fn run(
     let address_file = paths.0.metrics_address("fleet");
     let never = std::future::pending();
     let web = http::routes(metrics.exposition.clone(), health.clone());
-    http::serve(settings.metrics, http::IfPortBusy::Retry, address_file, web, never).await?;
+    http::serve(settings.metrics_address, http::IfPortBusy::Retry, address_file, web, never).await?;
 
     let mut link = WardenClient::new(paths.clone());
     let (findings_sender, findings) = tokio::sync::watch::channel(None);
     let probes = etcd_watch::run(&paths, &settings, key.public(), findings_sender);
     let mut etcd_loop = EtcdLoop::new(paths.clone(), settings.clone(), mode, key);
     let mut reminder = expiry::ExpiryReminder::default();
-    let mut member_pager = MemberPager::new(&settings);
+    let mut member_pager = DownMemberPager::new(&settings);
     notify(&[sd_notify::NotifyState::Ready]);
 
     let work = async {
         let mut report = v1::FleetReport { hold: etcd_loop.fleet_hold(), ..v1::FleetReport::default() };
         loop {
-            let poll = link.exchange(report.clone()).await;
-            let certificates_end = etcd_loop.applied().certificates_end;
+            let poll = link.report_and_poll(report.clone()).await;
+            let certificates_end = etcd_loop.applied_updates().certificates_end;
             let mut next = etcd_loop.run_round(&poll).await;
-            if etcd_loop.applied().certificates_end != certificates_end {
+            // If a certificate was renewed in this round, check the expiry dates again at once.
+            if etcd_loop.applied_updates().certificates_end != certificates_end {
                 reminder = expiry::ExpiryReminder::default();
             }
-            reminder.update_report(&mut next, || expiry::read(&paths, &settings));
+            reminder.update_report(&mut next, || expiry::read_certificate_expiries(&paths, &settings));
 
             etcd_loop.set_metrics(&metrics, &poll);
             if let Some(findings) = &*findings.borrow() {
-                etcd_loop.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));
+                etcd_loop.set_own_down_member(findings.own_member_fault.as_ref().map(|own| own.endpoint.clone()));
                 member_pager.update_report(
                     &mut next,
                     findings,
-                    etcd_loop.survey(),
+                    etcd_loop.latest_survey(),
                     etcd_loop.is_on_hold(),
                     clock::now(),
                 );
-                findings.add_alarm_to(&mut next);
+                findings.update_alarm_alert(&mut next);
                 metrics.set_etcd_health(&findings.health);
             }
 

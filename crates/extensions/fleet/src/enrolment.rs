@@ -13,9 +13,10 @@ const MONITOR_COUNT: usize = 3;
 pub struct EnrolledNode {
     pub key: PublicKey,
     /// Whether the node is enrolled as a k3s server. The role in the node's published status takes precedence.
-    pub server: bool,
+    pub is_server: bool,
 }
 
+/// The nodes that belong to the fleet, by name, each with the key that signs its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Enrolment(pub BTreeMap<String, EnrolledNode>);
 
@@ -46,7 +47,10 @@ impl Enrolment {
             };
 
             NodeId::new(name).map_err(|invalid| error(invalid.to_string()))?;
-            if nodes.insert(name.to_owned(), EnrolledNode { key: parse_key(key).map_err(error)?, server }).is_some() {
+            if nodes
+                .insert(name.to_owned(), EnrolledNode { key: parse_key(key).map_err(error)?, is_server: server })
+                .is_some()
+            {
                 return Err(error(format!("{name} is listed twice")));
             }
         }
@@ -59,17 +63,18 @@ impl Enrolment {
         self.monitors().any(|name| name == node)
     }
 
+    /// The names of the nodes that page for the whole fleet: the first [`MONITOR_COUNT`], servers before workers.
     pub fn monitors(&self) -> impl Iterator<Item = &String> {
-        let servers = self.0.iter().filter(|(_, enrolled)| enrolled.server);
-        let workers = self.0.iter().filter(|(_, enrolled)| !enrolled.server);
+        let servers = self.0.iter().filter(|(_, enrolled)| enrolled.is_server);
+        let workers = self.0.iter().filter(|(_, enrolled)| !enrolled.is_server);
         servers.chain(workers).take(MONITOR_COUNT).map(|(name, _)| name)
     }
 }
 
 impl fmt::Display for Enrolment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, EnrolledNode { key, server })| {
-            writeln!(f, "{name} {key}{}", if *server { " server" } else { "" })
+        self.0.iter().try_for_each(|(name, node)| {
+            writeln!(f, "{name} {}{}", node.key, if node.is_server { " server" } else { "" })
         })
     }
 }

@@ -70,18 +70,18 @@ pub(crate) fn read_enrolment_file(paths: &FleetPaths) -> Result<Enrolment, Ident
         text => text.map_err(|error| unusable(error.to_string()))?,
     };
     if ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd {
-        check_owned_by_root(&paths.public_dir())?;
+        check_owned_by_root(&paths.public_config_dir())?;
         check_owned_by_root(&file)?;
     }
     Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))
 }
 
 pub(crate) fn read_trust_anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<TrustAnchor> {
-    TrustAnchor::read(&paths.public_dir().join(CA_CERTIFICATE), settings.cluster.as_str())
+    TrustAnchor::read(&paths.public_config_dir().join(CA_CERTIFICATE), settings.cluster.as_str())
 }
 
 /// The serial of the node list that `fleet join` installed; 0 if there is none.
-fn installed_serial(paths: &FleetPaths) -> u64 {
+fn installed_list_serial(paths: &FleetPaths) -> u64 {
     files::read_text(&paths.enrolment_file(), files::SMALL_FILE).map_or(0, |text| parse_serial_comment(&text))
 }
 
@@ -89,47 +89,49 @@ fn installed_serial(paths: &FleetPaths) -> u64 {
 /// older than the list that `fleet join` installed.
 pub(crate) fn read_signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
     let value = read_state_file(paths, SIGNED_LIST)?;
-    read_trust_anchor(paths, settings)?.verify_list(&value).filter(|list| list.serial >= installed_serial(paths))
+    read_trust_anchor(paths, settings)?.verify_list(&value).filter(|list| list.serial >= installed_list_serial(paths))
 }
 
 /// Reads a state file with a size limit and without following links, because the caller may be root and the
 /// unprivileged fleet process can write these files.
 fn read_state_file(paths: &FleetPaths, name: &str) -> Option<Vec<u8>> {
-    files::open_plain(&paths.state_dir().join(name)).and_then(|file| files::read_limited(file, files::SMALL_FILE)).ok()
+    files::open_no_follow(&paths.state_dir().join(name))
+        .and_then(|file| files::read_limited(file, files::SMALL_FILE))
+        .ok()
 }
 
 /// The serial of the newest node list that this node has; 0 if it has none.
-pub(crate) fn list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
-    read_signed_list(paths, settings).map_or_else(|| installed_serial(paths), |list| list.serial)
+pub(crate) fn newest_list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
+    read_signed_list(paths, settings).map_or_else(|| installed_list_serial(paths), |list| list.serial)
 }
 
 /// The fleet's enrolled nodes. Reads the root-owned enrolment file, then applies the signed node list if that is newer.
-pub fn listed_nodes(paths: &FleetPaths, settings: &FleetSettings) -> Result<Enrolment, IdentityError> {
+pub fn read_enrolled_nodes(paths: &FleetPaths, settings: &FleetSettings) -> Result<Enrolment, IdentityError> {
     let local = read_enrolment_file(paths)?;
-    let Some(list) = read_signed_list(paths, settings).filter(|list| list.serial > installed_serial(paths)) else {
+    let Some(list) = read_signed_list(paths, settings).filter(|list| list.serial > installed_list_serial(paths)) else {
         return Ok(local);
     };
-    list.applied_to(local)
+    list.apply_to_enrolment(local)
         .map_err(|error| IdentityError::File { path: paths.state_dir().join(SIGNED_LIST), problem: error.to_string() })
 }
 
-/// The enrolled nodes. If this node is not listed, it is added with the key `own`, so that it still trusts its own
+/// The enrolled nodes. If this node is not listed, it is added with `own_key`, so that it still trusts its own
 /// status.
 pub fn enrolment_with_self(
     paths: &FleetPaths,
     settings: &FleetSettings,
-    own: Option<PublicKey>,
+    own_key: Option<PublicKey>,
 ) -> Result<Enrolment, IdentityError> {
-    let mut enrolment = listed_nodes(paths, settings)?;
-    if let Some(key) = own {
-        enrolment.0.entry(settings.node.to_string()).or_insert(EnrolledNode { key, server: false });
+    let mut enrolment = read_enrolled_nodes(paths, settings)?;
+    if let Some(key) = own_key {
+        enrolment.0.entry(settings.node.to_string()).or_insert(EnrolledNode { key, is_server: false });
     }
     Ok(enrolment)
 }
 
 /// The certificate that `fleet join` installed, or the renewed one that the fleet process has saved.
 pub(crate) fn client_certificate_path(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
-    let installed = paths.public_dir().join(CLIENT_CERTIFICATE);
+    let installed = paths.public_config_dir().join(CLIENT_CERTIFICATE);
     if let Some(new) = read_state_file(paths, CLIENT_CERTIFICATE)
         && let Ok(old) = files::read_regular(&installed, files::SMALL_FILE)
         && let Some(trust_anchor) = read_trust_anchor(paths, settings)
@@ -156,7 +158,7 @@ fn current_endpoints(paths: &FleetPaths, settings: &FleetSettings) -> Vec<EtcdEn
 /// A client for the fleet's etcd, with this node's credential. It connects on first use.
 pub fn open_store(paths: &FleetPaths, settings: &FleetSettings) -> FleetStore {
     let credential = EtcdCredential {
-        ca: paths.public_dir().join(CA_CERTIFICATE),
+        ca: paths.public_config_dir().join(CA_CERTIFICATE),
         certificate: client_certificate_path(paths, settings),
         key: paths.secret_file(CLIENT_KEY),
     };

@@ -46,7 +46,7 @@ impl NodeList {
     }
 
     /// Returns the locally enrolled nodes (`local`), with this list's removals and additions applied.
-    pub(crate) fn applied_to(&self, mut local: Enrolment) -> Result<Enrolment, EnrolmentError> {
+    pub(crate) fn apply_to_enrolment(&self, mut local: Enrolment) -> Result<Enrolment, EnrolmentError> {
         local.0.retain(|name, _| !self.removed.contains(name));
         local.0.extend(Enrolment::parse(&self.nodes)?.0);
         Ok(local)
@@ -70,7 +70,7 @@ mod tests {
         let nodes = line("a", "4") + &line("new", "5");
         let list = NodeList { serial: 7, nodes, removed: ["gone".to_owned()].into(), ..NodeList::default() };
         let expected = [line("a", "4"), line("guest", "3"), line("new", "5")].concat();
-        assert_eq!(list.applied_to(local).unwrap().to_string(), expected);
+        assert_eq!(list.apply_to_enrolment(local).unwrap().to_string(), expected);
         assert_eq!((parse_serial_comment(&list.to_enrolment_file()), parse_serial_comment(&list.nodes)), (7, 0));
         assert_eq!(Enrolment::parse(&list.to_enrolment_file()), Enrolment::parse(&list.nodes));
     }

@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 pub use zeta_bft_status::problems::fleet::{ALARM_ADVICE, MEMBER_ADVICE};
 
 pub(crate) const JOIN_ADVICE: &str = "Copy its bundle there and run `zeta-bft fleet join`.";
-pub const RESTRICTED: &str = "the fleet's etcd refuses to list its members or alarms to this node";
+pub const RESTRICTED_WARNING: &str = "the fleet's etcd refuses to list its members or alarms to this node";
 /// The versions are from etcd's CHANGELOG-3.5.md and CHANGELOG-3.6.md.
 pub const RESTRICTED_ADVICE: &str =
     "etcd 3.5.28 and 3.6.9 do that. Upgrade to at least 3.5.29 or 3.6.10, one member at a time.";
@@ -99,7 +99,7 @@ impl EtcdHealth {
     }
 
     /// Pairs of a problem and advice for the operator. Alarms come before members that are down.
-    pub fn problems(&self) -> Vec<(String, &'static str)> {
+    pub fn problems_with_advice(&self) -> Vec<(String, &'static str)> {
         let alarms = self.active_alarms().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE.as_str()));
         alarms.chain(self.down_members().map(|member| (member.describe(), member.advice()))).collect()
     }
@@ -117,7 +117,7 @@ pub(crate) enum MemberChangeRefusal {
 
 /// Checks that a membership change keeps etcd's quorum. `staying` members remain, and `up` of them are healthy. With
 /// `adds`, the change also adds a member that is not running yet.
-pub(crate) fn check_change(staying: usize, up: usize, adds: bool) -> Result<(), MemberChangeRefusal> {
+pub(crate) fn check_quorum_after_change(staying: usize, up: usize, adds: bool) -> Result<(), MemberChangeRefusal> {
     if staying < 2 {
         Err(MemberChangeRefusal::TooFew)
     } else if up <= staying / 2 {
@@ -136,10 +136,10 @@ mod tests {
     #[test]
     fn every_allowed_change_leaves_a_majority_up_at_each_step() {
         for (staying, up, adds) in (0..8).flat_map(|n| (0..=n).flat_map(move |up| [(n, up, false), (n, up, true)])) {
-            if check_change(staying, up, adds).is_ok() {
+            if check_quorum_after_change(staying, up, adds).is_ok() {
                 assert!(2 * up > staying + usize::from(adds), "{up} of {staying}, adds: {adds}");
             }
         }
-        assert_eq!([check_change(2, 2, true), check_change(4, 3, false)], [Ok(()), Ok(())]);
+        assert_eq!([check_quorum_after_change(2, 2, true), check_quorum_after_change(4, 3, false)], [Ok(()), Ok(())]);
     }
 }

@@ -24,7 +24,7 @@ pub struct MemberDiagnosis {
 ///
 /// Returns `None` if this node has no member, if the member is up, or if it only lacks the others for a quorum.
 pub async fn diagnose(paths: &FleetPaths, health: &EtcdHealth) -> Option<MemberDiagnosis> {
-    let environment = files::read_text(&paths.public_dir().join(ETCD_ENV), files::SMALL_FILE).ok()?;
+    let environment = files::read_text(&paths.public_config_dir().join(ETCD_ENV), files::SMALL_FILE).ok()?;
     let url = EtcdEndpoint::parse(env_value(&environment, "ETCD_ADVERTISE_CLIENT_URLS")).ok()?;
     let member = health.down_members().find(|member| member.endpoint == url.to_string())?;
 

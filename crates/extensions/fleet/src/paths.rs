@@ -13,12 +13,12 @@ impl FleetPaths {
     }
 
     /// The directory for certificates and the list of enrolled nodes.
-    pub fn public_dir(&self) -> PathBuf {
+    pub fn public_config_dir(&self) -> PathBuf {
         self.0.config().join("fleet")
     }
 
     pub fn enrolment_file(&self) -> PathBuf {
-        self.public_dir().join("nodes")
+        self.public_config_dir().join("nodes")
     }
 
     /// The directory for the fleet process's private keys.

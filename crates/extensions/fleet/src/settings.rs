@@ -32,13 +32,13 @@ pub struct FleetSettings {
     pub k3s: Option<(SubjectName, SlotGroup)>,
     pub worker_slots: u32,
     /// The number of guard posts; 0 without `[posts]`.
-    pub posts: u32,
+    pub post_count: u32,
     /// Time between two status updates.
-    pub interval: Duration,
+    pub status_interval: Duration,
     /// How long a fleet problem may last before the operator is paged. This covers a repair that waits for a slot
     /// (permission to restart k3s), a slot that is not released, and an outage of etcd or one of its members.
     pub page_after: Duration,
-    pub metrics: SocketAddr,
+    pub metrics_address: SocketAddr,
 }
 
 impl FleetSettings {
@@ -59,7 +59,7 @@ impl FleetSettings {
 /// The client URL of an etcd member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdEndpoint {
-    pub tls: bool,
+    pub uses_tls: bool,
     /// A DNS name, or an IP address without brackets.
     pub host: String,
     pub port: u16,
@@ -89,13 +89,13 @@ impl EtcdEndpoint {
         if !tls && !is_loopback {
             return Err(format!("`{url}`: plain http is allowed only on loopback; use https"));
         }
-        Ok(Self { tls, host: host.to_owned(), port })
+        Ok(Self { uses_tls: tls, host: host.to_owned(), port })
     }
 }
 
 impl fmt::Display for EtcdEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "https" } else { "http" };
+        let scheme = if self.uses_tls { "https" } else { "http" };
         let Self { host, port, .. } = self;
         if host.contains(':') { write!(f, "{scheme}://[{host}]:{port}") } else { write!(f, "{scheme}://{host}:{port}") }
     }
@@ -117,7 +117,7 @@ pub struct FleetNodeContext {
     pub cluster: ClusterId,
     pub name: NodeId,
     pub k3s: Vec<(SubjectName, SlotGroup)>,
-    pub posts: u32,
+    pub post_count: u32,
     pub has_persona_named_fleet: bool,
     pub warden_metrics: SocketAddr,
 }
@@ -132,7 +132,7 @@ pub fn check(
         return header.refuse("[fleet] needs `endpoints`, such as [\"https://node-1:2479\"]");
     };
     let endpoint = |url: &Spanned<String>| {
-        let place = SourceLocation { source: urls.place.source.clone(), span: url.span() };
+        let place = SourceLocation { source: urls.location.source.clone(), span: url.span() };
         EtcdEndpoint::parse(url.get_ref()).map_err(|problem| place.error(problem))
     };
 
@@ -154,13 +154,15 @@ pub fn check(
         worker_slots: count_in_range("worker_slots", table.get(|fleet| &fleet.worker_slots), 1, MAX_WORKER_SLOTS)?,
         endpoints: urls.value.iter().map(endpoint).collect::<Result<_, _>>()?,
         k3s: node.k3s.pop(),
-        posts: node.posts,
-        interval: duration_in_range(table.get(|fleet| &fleet.interval), DEFAULT_INTERVAL, second..=longest)?,
+        post_count: node.post_count,
+        status_interval: duration_in_range(table.get(|fleet| &fleet.interval), DEFAULT_INTERVAL, second..=longest)?,
         page_after: duration_in_range(
             table.get(|fleet| &fleet.page_after),
             DEFAULT_PAGE_AFTER,
             5 * second..=86_400 * second,
         )?,
-        metrics: table.get(|fleet| &fleet.metrics).map_or(SocketAddr::from(([127, 0, 0, 1], port)), |at| *at.value),
+        metrics_address: table
+            .get(|fleet| &fleet.metrics)
+            .map_or(SocketAddr::from(([127, 0, 0, 1], port)), |at| *at.value),
     })
 }

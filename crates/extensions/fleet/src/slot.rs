@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, GateStatus, SlotGrant};
+use zeta_bft_core::protocol::warden::gate::{FleetGateStatus, GRANT_LIFE, SlotGrant};
 
 closed_set!(
     /// A group of nodes that take turns to restart k3s, by sharing one set of locks (repair slots).
@@ -78,13 +78,13 @@ pub struct HeldSlot {
 
 impl HeldSlot {
     /// The slot's holder, or `None` if the value is unreadable. A slot with an unreadable value still counts as taken.
-    pub fn claim(&self) -> Option<SlotClaim> {
+    pub fn parse_claim(&self) -> Option<SlotClaim> {
         serde_json::from_slice(&self.value).ok()
     }
 
     /// Names the slot's holder and how long it has held the slot.
     pub fn describe(&self, now_ms: u64) -> String {
-        match self.claim() {
+        match self.parse_claim() {
             Some(SlotClaim { node, episode, since_ms, .. }) => {
                 format!(
                     "{node} has held slot {} for {} (episode {episode})",
@@ -120,14 +120,14 @@ pub(crate) struct SlotMemory {
 
 /// The input to one [`SlotKeeper::step`], besides the warden's status.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotRound<'a> {
-    pub slots: &'a [HeldSlot],
+pub struct SlotStepInput<'a> {
+    pub held_slots: &'a [HeldSlot],
     /// The latest `fleet unlock` of a slot that this node held.
     pub unlock: Option<&'a UnlockRecord>,
     /// False while a fleet hold, the circuit breaker or a back-off forbids a new k3s restart.
     pub may_restart: bool,
     pub now_ms: u64,
-    pub random: u64,
+    pub new_claim_id: u64,
 }
 
 /// What a node has to do about its repair slot, as [`SlotKeeper::step`] decides.
@@ -153,11 +153,11 @@ pub(crate) struct SlotKeeper {
     node: String,
     key: String,
     group: SlotGroup,
-    capacity: u32,
+    slot_count: u32,
     memory: SlotMemory,
     /// The time by which all permissions to restart k3s that the warden was given have expired. This includes those
     /// granted before this fleet process started.
-    grants_end: Timestamp,
+    grants_expire_at: Timestamp,
 }
 
 impl SlotKeeper {
@@ -169,7 +169,7 @@ impl SlotKeeper {
         memory: SlotMemory,
         now: Timestamp,
     ) -> Self {
-        Self { node, key, group, capacity, memory, grants_end: now + GRANT_LIFE }
+        Self { node, key, group, slot_count: capacity, memory, grants_expire_at: now + GRANT_LIFE }
     }
 
     pub(crate) fn memory(&self) -> SlotMemory {
@@ -178,7 +178,7 @@ impl SlotKeeper {
 
     /// Records whether k3s has been restarted and has recovered since, according to the warden's `gate` status. This
     /// updates only local state, so it works while etcd is unreachable.
-    pub(crate) fn observe(&mut self, gate: &GateStatus) {
+    pub(crate) fn track_restart(&mut self, gate: &FleetGateStatus) {
         let Some(known) = self.memory.last_restart else { return };
         // Ignore the value 0. A restarted warden reports 0 if the last k3s restart is older than the journal entries
         // that it read.
@@ -186,39 +186,39 @@ impl SlotKeeper {
             self.memory.last_restart = Some(gate.last_restart);
             self.memory.unconfirmed = true;
         }
-        if gate.healthy {
+        if gate.is_healthy {
             self.memory.unconfirmed = false;
         }
     }
 
     /// Whether a k3s restart is under way, or k3s has not been healthy since the last one. Without the warden's status
     /// (`gate`), uses the last known state.
-    pub(crate) fn is_restarting(&self, gate: Option<&GateStatus>) -> bool {
-        self.memory.unconfirmed || gate.is_some_and(|gate| gate.acting)
+    pub(crate) fn is_restarting(&self, gate: Option<&FleetGateStatus>) -> bool {
+        self.memory.unconfirmed || gate.is_some_and(|gate| gate.is_repairing)
     }
 
     pub(crate) fn owns(&self, held: &HeldSlot) -> bool {
-        held.claim().is_some_and(|claim| claim.node == self.node && claim.key == self.key)
+        held.parse_claim().is_some_and(|claim| claim.node == self.node && claim.key == self.key)
     }
 
     /// Decides whether to take, keep or release a slot. The warden's status (`gate`) must have been read before the
     /// etcd state in `round`.
-    pub(crate) fn step(&mut self, gate: &GateStatus, round: SlotRound<'_>) -> SlotStep {
-        let own: Vec<&HeldSlot> = round.slots.iter().filter(|held| self.owns(held)).collect();
+    pub(crate) fn step(&mut self, gate: &FleetGateStatus, round: SlotStepInput<'_>) -> SlotStep {
+        let own_slots: Vec<&HeldSlot> = round.held_slots.iter().filter(|held| self.owns(held)).collect();
         if self.memory.last_restart.is_none() {
             // No state was saved, so it is unknown whether this node has used its restart slot. If it holds one, assume
             // that it restarted k3s and that k3s has not recovered yet.
             self.memory.last_restart = Some(gate.last_restart);
-            self.memory.unconfirmed = !own.is_empty();
+            self.memory.unconfirmed = !own_slots.is_empty();
         }
-        self.observe(gate);
+        self.track_restart(gate);
 
-        let claim = own.first().and_then(|held| held.claim());
+        let claim = own_slots.first().and_then(|held| held.parse_claim());
         if let Some(claim) = &claim {
             self.memory.claim = Some(claim.id);
         } else if round.unlock.is_some_and(|unlock| Some(unlock.claim.id) == self.memory.claim) {
             // The operator has freed this node's slot by force, so the node must not take it back for the same restart.
-            if gate.acting {
+            if gate.is_repairing {
                 return SlotStep::Nothing;
             }
             self.memory.unconfirmed = false;
@@ -228,25 +228,26 @@ impl SlotKeeper {
         let for_restart = gate.wants_slot && round.may_restart;
         let restarting = self.is_restarting(Some(gate));
         if !for_restart && !restarting {
-            return match own.first() {
-                Some(held) if gate.at >= self.grants_end => SlotStep::Release((*held).clone()),
+            // The slot is not in use. Release it, but only once the warden can no longer act on an earlier grant.
+            return match own_slots.first() {
+                Some(held) if gate.at >= self.grants_expire_at => SlotStep::Release((*held).clone()),
                 _ => SlotStep::Nothing,
             };
         }
 
         // Use only the first slot that this node holds. If a delayed write gave the node a second slot, that slot is
         // released after the first.
-        let replaces = own.first().map(|held| (*held).clone());
+        let replaces = own_slots.first().map(|held| (*held).clone());
         if replaces.is_some() && !for_restart {
             return SlotStep::Nothing;
         }
         let slot = match &replaces {
             Some(held) => Some(held.slot),
-            None => self.find_free_slot(round.slots),
+            None => self.find_free_slot(round.held_slots),
         };
         let Some(slot) = slot else { return SlotStep::Wait };
 
-        let id = claim.as_ref().map_or(round.random, |claim| claim.id);
+        let id = claim.as_ref().map_or(round.new_claim_id, |claim| claim.id);
         let since_ms = claim.as_ref().map_or(round.now_ms, |claim| claim.since_ms);
         self.memory.claim = Some(id);
         let node = self.node.clone();
@@ -257,14 +258,14 @@ impl SlotKeeper {
 
     /// Issues a short-lived permission for the warden to restart k3s. Call it once a [`SlotStep::Take`] has succeeded;
     /// `sent_at` is when that write was sent.
-    pub(crate) fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> SlotGrant {
+    pub(crate) fn issue_grant(&mut self, gate: &FleetGateStatus, sent_at: Timestamp) -> SlotGrant {
         let until = sent_at + GRANT_LIFE;
-        self.grants_end = self.grants_end.max(until);
+        self.grants_expire_at = self.grants_expire_at.max(until);
         SlotGrant { episode: gate.episode, until }
     }
 
     fn find_free_slot(&self, taken: &[HeldSlot]) -> Option<SlotId> {
-        let mut all = (0..self.capacity).map(|index| SlotId { group: self.group, index });
+        let mut all = (0..self.slot_count).map(|index| SlotId { group: self.group, index });
         all.find(|slot| taken.iter().all(|held| held.slot != *slot))
     }
 }

@@ -87,7 +87,7 @@ pub struct RepairSummary {
 
 /// Why the status that a node published is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnverifiedStatus {
+pub enum StatusRejection {
     #[error("it is not enrolled on this node")]
     NotEnrolled,
     #[error("its status is not signed with the enrolled key")]
@@ -109,15 +109,15 @@ impl FleetNodeStatus {
     }
 
     /// Parses a value from etcd, and checks that `node` of `cluster` has signed it with its enrolled key.
-    pub fn verify(value: &[u8], cluster: &str, node: &str, enrolment: &Enrolment) -> Result<Self, UnverifiedStatus> {
-        let enrolled = enrolment.0.get(node).ok_or(UnverifiedStatus::NotEnrolled)?;
-        let (signature, payload) = split_signature(value).ok_or(UnverifiedStatus::Unreadable)?;
+    pub fn verify(value: &[u8], cluster: &str, node: &str, enrolment: &Enrolment) -> Result<Self, StatusRejection> {
+        let enrolled = enrolment.0.get(node).ok_or(StatusRejection::NotEnrolled)?;
+        let (signature, payload) = split_signature(value).ok_or(StatusRejection::Unreadable)?;
         if !is_signed_by(enrolled.key, signature, payload) {
-            return Err(UnverifiedStatus::BadSignature);
+            return Err(StatusRejection::BadSignature);
         }
 
-        let status: Self = serde_json::from_slice(payload).map_err(|_| UnverifiedStatus::Unreadable)?;
-        if status.cluster == cluster && status.node == node { Ok(status) } else { Err(UnverifiedStatus::Misplaced) }
+        let status: Self = serde_json::from_slice(payload).map_err(|_| StatusRejection::Unreadable)?;
+        if status.cluster == cluster && status.node == node { Ok(status) } else { Err(StatusRejection::Misplaced) }
     }
 
     /// Parses a status without verifying its signature, so the result may be forged.
@@ -149,6 +149,7 @@ fn split_signature(value: &[u8]) -> Option<(&[u8], &[u8])> {
     if value.len() > MAX_BYTES {
         return None;
     }
+    // An Ed25519 signature has 64 bytes, which are 128 hex digits.
     let (signature, rest) = value.split_at_checked(128)?;
     Some((signature, rest.strip_prefix(b"\n")?))
 }

@@ -8,9 +8,10 @@ use super::slot::SlotGroup;
 use super::status::{FleetNodeStatus, K3sStatus, NodeHealth};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A summary of all nodes' statuses: which nodes are silent, failing or restarting.
 #[derive(Clone, Debug, Default)]
 pub struct FleetSurvey {
-    pub enrolled: usize,
+    pub enrolled_count: usize,
     /// Enrolled nodes without a fresh, verified status.
     pub stale: BTreeSet<String>,
     /// The stale nodes that have no status in etcd at all, not even an unverified one.
@@ -19,7 +20,7 @@ pub struct FleetSurvey {
     pub last_reported_ms: BTreeMap<String, u64>,
     pub failing: FailingNodes,
     /// The endpoints of the etcd members for which their own nodes page.
-    pub down_members: BTreeSet<String>,
+    pub members_paged_by_own_node: BTreeSet<String>,
     /// The monitors in order, without those whose warden does not answer.
     monitors: Vec<String>,
     /// The k3s state of every server; `None` if the server's status is stale.
@@ -30,9 +31,9 @@ pub struct FleetSurvey {
 impl FleetSurvey {
     /// Creates a survey in which every enrolled node counts as stale until its status is added.
     pub fn new(enrolment: &Enrolment) -> Self {
-        let servers = enrolment.0.iter().filter(|(_, node)| node.server).map(|(name, _)| (name.clone(), None));
+        let servers = enrolment.0.iter().filter(|(_, node)| node.is_server).map(|(name, _)| (name.clone(), None));
         Self {
-            enrolled: enrolment.0.len(),
+            enrolled_count: enrolment.0.len(),
             stale: enrolment.0.keys().cloned().collect(),
             unreported: enrolment.0.keys().cloned().collect(),
             monitors: enrolment.monitors().cloned().collect(),
@@ -55,7 +56,7 @@ impl FleetSurvey {
         }
 
         self.stale.remove(node);
-        self.down_members.extend(status.down_member.clone());
+        self.members_paged_by_own_node.extend(status.down_member.clone());
         if status.health == NodeHealth::Lost {
             self.monitors.retain(|monitor| monitor != node);
         }
@@ -69,9 +70,10 @@ impl FleetSurvey {
         }
     }
 
-    /// Whether `node` is the first of the monitors that are able to page.
+    /// Whether `node` is the first of the monitors that are able to page. True for every node if no monitor is able to.
     pub(crate) fn is_first_monitor(&self, node: &str) -> bool {
-        self.monitors.iter().find(|monitor| !self.stale.contains(*monitor)).is_none_or(|first| first == node)
+        let first_reporting = self.monitors.iter().find(|monitor| !self.stale.contains(*monitor));
+        first_reporting.is_none_or(|first| first == node)
     }
 
     /// The reason why restarting k3s on `node` is unsafe for the fleet, or `None` if it is safe.
@@ -79,14 +81,14 @@ impl FleetSurvey {
         &self,
         node: &str,
         group: SlotGroup,
-        slots: u32,
+        slot_count: u32,
         acknowledged: &FailingNodes,
     ) -> Option<String> {
         // Refuse if other restarting nodes already fill the group's limit. Repair slots normally enforce the limit, but
         // a node can be restarting without a slot after `fleet override` or an etcd restore.
         let restarting = self.restarting.iter().filter(|(other, other_group)| other != node && *other_group == group);
         let restarting: Vec<_> = restarting.map(|(other, _)| other).collect();
-        if restarting.len() >= slots as usize {
+        if restarting.len() >= slot_count as usize {
             return Some(format!("k3s is still restarting on {}", abbreviate_names(restarting)));
         }
 
@@ -97,7 +99,7 @@ impl FleetSurvey {
         // Count a failing server whose k3s still runs as up, once the operator has acknowledged the failure with `fleet
         // resume`. Otherwise two failing servers would each wait forever for the other to recover.
         let is_up = |name: &str, k3s: &K3sStatus| {
-            let is_acknowledged = k3s.failing_since_ms.is_some_and(|since| acknowledged.covers(name, since));
+            let is_acknowledged = k3s.failing_since_ms.is_some_and(|since| acknowledged.contains_failure(name, since));
             k3s.serving || (k3s.running && is_acknowledged)
         };
         let others = self.servers.iter().filter(|(name, _)| *name != node);

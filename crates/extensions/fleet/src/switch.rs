@@ -45,7 +45,9 @@ impl FleetSwitch {
         // `parse` turns an unreadable record into one that is on and has serial 0. The real record may be a newer hold,
         // which must not be lifted by mistake. So overwrite it only with a record that is on and never expires.
         let is_unreadable = stored.on && stored.serial == 0;
-        let may_replace = if is_unreadable { self.on && self.until_ms.is_none() } else { self.on || stored.on };
+        // Two records that are both off have the same effect, so neither needs to be written.
+        let is_either_on = self.on || stored.on;
+        let may_replace = if is_unreadable { self.on && self.until_ms.is_none() } else { is_either_on };
         self.serial > stored.serial && may_replace
     }
 }

@@ -2,15 +2,15 @@
 
 use super::breaker::{FailingNodes, trip_reason};
 use super::enrolment::{EnrolledNode, Enrolment};
-use super::slot::{HeldSlot, SlotGroup, SlotKeeper, SlotMemory, SlotRound, SlotStep, UnlockRecord};
-use super::status::{FleetNodeStatus, K3sStatus, NodeHealth, UnverifiedStatus};
+use super::slot::{HeldSlot, SlotGroup, SlotKeeper, SlotMemory, SlotStep, SlotStepInput, UnlockRecord};
+use super::status::{FleetNodeStatus, K3sStatus, NodeHealth, StatusRejection};
 use super::survey::FleetSurvey;
 use super::switch::FleetSwitch;
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
-use zeta_bft_core::protocol::warden::gate::GateStatus;
+use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -20,7 +20,10 @@ fn key(node: &str) -> SigningKey {
 
 fn servers(names: &[&str]) -> Enrolment {
     Enrolment(
-        names.iter().map(|name| (name.to_string(), EnrolledNode { key: key(name).public(), server: true })).collect(),
+        names
+            .iter()
+            .map(|name| (name.to_string(), EnrolledNode { key: key(name).public(), is_server: true }))
+            .collect(),
     )
 }
 
@@ -62,17 +65,17 @@ fn a_status_verifies_only_with_the_enrolled_key_node_and_cluster() {
     let a = status("a", "serving");
     let signed = a.sign(super::list::AppliedUpdates::default(), &key("a"));
     assert_eq!(FleetNodeStatus::verify(&signed, "zeta", "a", &enrolment), Ok(a.clone()));
-    assert_eq!(FleetNodeStatus::verify(&signed, "zeta", "c", &enrolment), Err(UnverifiedStatus::NotEnrolled));
+    assert_eq!(FleetNodeStatus::verify(&signed, "zeta", "c", &enrolment), Err(StatusRejection::NotEnrolled));
     assert_eq!(
         FleetNodeStatus::verify(&a.sign(super::list::AppliedUpdates::default(), &key("b")), "zeta", "a", &enrolment),
-        Err(UnverifiedStatus::BadSignature)
+        Err(StatusRejection::BadSignature)
     );
     assert_eq!(
         FleetNodeStatus::verify(&a.sign(super::list::AppliedUpdates::default(), &key("b")), "zeta", "b", &enrolment),
-        Err(UnverifiedStatus::Misplaced)
+        Err(StatusRejection::Misplaced)
     );
-    assert_eq!(FleetNodeStatus::verify(&signed, "other", "a", &enrolment), Err(UnverifiedStatus::Misplaced));
-    assert_eq!(FleetNodeStatus::verify(b"{}", "zeta", "a", &enrolment), Err(UnverifiedStatus::Unreadable));
+    assert_eq!(FleetNodeStatus::verify(&signed, "other", "a", &enrolment), Err(StatusRejection::Misplaced));
+    assert_eq!(FleetNodeStatus::verify(b"{}", "zeta", "a", &enrolment), Err(StatusRejection::Unreadable));
 }
 
 #[test]
@@ -153,17 +156,18 @@ fn an_unreadable_hold_is_not_overwritten_with_an_earlier_release() {
 
 /// Simulates a node that took a slot and restarted k3s, which is still unhealthy. Returns its [`SlotKeeper`], its
 /// warden's status and the slot.
-fn after_a_failed_restart() -> (SlotKeeper, GateStatus, HeldSlot) {
+fn after_a_failed_restart() -> (SlotKeeper, FleetGateStatus, HeldSlot) {
     let mut keeper =
         SlotKeeper::new("a".into(), "k".into(), SlotGroup::Server, 1, SlotMemory::default(), Timestamp::ZERO);
-    let wants = GateStatus { wants_slot: true, ..GateStatus::default() };
+    let wants = FleetGateStatus { wants_slot: true, ..FleetGateStatus::default() };
     let SlotStep::Take { slot, claim, .. } = keeper.step(&wants, round(&[], None)) else { panic!("the slot is free") };
-    let later = GateStatus { at: Timestamp::ZERO + Duration::from_secs(86_400), last_restart: 9, ..Default::default() };
+    let later =
+        FleetGateStatus { at: Timestamp::ZERO + Duration::from_secs(86_400), last_restart: 9, ..Default::default() };
     (keeper, later, HeldSlot { slot, revision: 2, value: serde_json::to_vec(&claim).unwrap() })
 }
 
-fn round<'a>(slots: &'a [HeldSlot], unlock: Option<&'a UnlockRecord>) -> SlotRound<'a> {
-    SlotRound { slots, unlock, may_restart: true, now_ms: NOW_MS, random: 42 }
+fn round<'a>(slots: &'a [HeldSlot], unlock: Option<&'a UnlockRecord>) -> SlotStepInput<'a> {
+    SlotStepInput { held_slots: slots, unlock, may_restart: true, now_ms: NOW_MS, new_claim_id: 42 }
 }
 
 #[test]
@@ -171,14 +175,18 @@ fn a_node_keeps_its_repair_slot_after_a_failed_restart_until_k3s_is_healthy() {
     let (mut keeper, gate, held) = after_a_failed_restart();
     let slots = [held.clone()];
     assert_eq!(keeper.step(&gate, round(&slots, None)), SlotStep::Nothing);
-    assert_eq!(keeper.step(&GateStatus { last_restart: 0, ..gate }, round(&slots, None)), SlotStep::Nothing);
-    assert_eq!(keeper.step(&GateStatus { healthy: true, ..gate }, round(&slots, None)), SlotStep::Release(held));
+    assert_eq!(keeper.step(&FleetGateStatus { last_restart: 0, ..gate }, round(&slots, None)), SlotStep::Nothing);
+    assert_eq!(
+        keeper.step(&FleetGateStatus { is_healthy: true, ..gate }, round(&slots, None)),
+        SlotStep::Release(held)
+    );
 }
 
 #[test]
 fn a_node_retakes_its_slot_after_an_etcd_restore_but_not_after_fleet_unlock() {
     let (mut keeper, gate, held) = after_a_failed_restart();
-    let unlock = UnlockRecord { claim: held.claim().unwrap(), by: "b".into(), reason: "checked".into(), at_ms: NOW_MS };
+    let unlock =
+        UnlockRecord { claim: held.parse_claim().unwrap(), by: "b".into(), reason: "checked".into(), at_ms: NOW_MS };
     let mut older = unlock.clone();
     older.claim.id += 1;
     assert!(matches!(keeper.step(&gate, round(&[], Some(&older))), SlotStep::Take { for_restart: false, .. }));
@@ -194,7 +202,7 @@ fn a_slot_of_another_machine_or_with_an_unreadable_value_is_neither_used_nor_rel
             SlotKeeper::new("a".into(), "k2".into(), SlotGroup::Server, 1, SlotMemory::default(), Timestamp::ZERO);
         let slots = [held];
         assert_eq!(other.step(&gate, round(&slots, None)), SlotStep::Nothing);
-        assert_eq!(other.step(&GateStatus { wants_slot: true, ..gate }, round(&slots, None)), SlotStep::Wait);
+        assert_eq!(other.step(&FleetGateStatus { wants_slot: true, ..gate }, round(&slots, None)), SlotStep::Wait);
     }
 }
 
@@ -218,7 +226,7 @@ fn the_node_list_accepts_the_output_of_fleet_key() {
 #[test]
 fn three_nodes_monitor_the_fleet_and_servers_come_first() {
     let mut enrolment = servers(&["a", "b", "c", "y", "z"]);
-    enrolment.0.values_mut().take(3).for_each(|node| node.server = false);
+    enrolment.0.values_mut().take(3).for_each(|node| node.is_server = false);
     assert_eq!(enrolment.0.keys().filter(|name| enrolment.is_monitor(name)).collect::<Vec<_>>(), ["a", "y", "z"]);
 }
 

@@ -7,9 +7,9 @@ pub mod trouble;
 use crate::abbreviate_names;
 use crate::connection::FleetConnection;
 use crate::etcd::EtcdError;
-use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
+use crate::members::{EtcdHealth, RESTRICTED_ADVICE, RESTRICTED_WARNING};
 use crate::slot::{HeldSlot, SlotGroup, UnlockRecord};
-use crate::status::{FleetNodeStatus, K3sStatus, NodeHealth, PostStaffing, RepairSummary, UnverifiedStatus};
+use crate::status::{FleetNodeStatus, K3sStatus, NodeHealth, PostStaffing, RepairSummary, StatusRejection};
 use crate::switch::FleetSwitch;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -89,12 +89,12 @@ pub(crate) struct UnlockView {
 impl FleetView {
     /// Reads the whole fleet's state from etcd, and judges its overall health.
     pub(crate) async fn read(fleet: &mut FleetConnection) -> Result<Self, EtcdError> {
-        let (mut etcd, _) = fleet.store.probe(fleet.probe_limit).await;
+        let (mut etcd, _) = fleet.store.probe_members(fleet.probe_limit).await;
         let shared = fleet.store.publish_and_read(fleet.settings.node.as_str(), None).await?;
         if etcd.up_count() == 0 {
             // The probe found no member up, yet etcd has just answered a read. The probe must have hit an election or a
             // local stall, so repeat it.
-            (etcd, _) = fleet.store.probe(fleet.probe_limit).await;
+            (etcd, _) = fleet.store.probe_members(fleet.probe_limit).await;
         }
 
         let mut nodes = read_nodes(fleet).await?;
@@ -106,14 +106,15 @@ impl FleetView {
         let mut unlocks = fleet.store.read_unlocks().await?;
         unlocks.sort_by_key(|unlock| std::cmp::Reverse(unlock.at_ms));
 
-        let mut notes: Vec<_> = etcd.problems().iter().map(|(text, advice)| format!("{text}. {advice}")).collect();
+        let mut notes: Vec<_> =
+            etcd.problems_with_advice().iter().map(|(text, advice)| format!("{text}. {advice}")).collect();
         let is_etcd_healthy = notes.is_empty();
         if etcd.is_restricted {
-            notes.push(format!("{RESTRICTED}. {RESTRICTED_ADVICE}"));
+            notes.push(format!("{RESTRICTED_WARNING}. {RESTRICTED_ADVICE}"));
         }
         notes.extend(outdated_lists_warning(&nodes));
-        let uses_tls = fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls);
-        if uses_tls && !fleet.store.is_confined().await? {
+        let uses_tls = fleet.settings.endpoints.iter().any(|endpoint| endpoint.uses_tls);
+        if uses_tls && !fleet.store.is_access_restricted().await? {
             notes.push("etcd lets this node write any key; run `zeta-bft fleet authorize`".to_owned());
         }
 
@@ -208,12 +209,12 @@ pub async fn read_nodes(fleet: &mut FleetConnection) -> Result<Vec<NodeView>, Et
 impl NodeView {
     /// Builds a node's view from its stored status `value`. `checked` is the result of verifying that value. If it was
     /// rejected, its content is still shown, but marked as unverified.
-    fn from_status(name: &str, checked: Result<FleetNodeStatus, UnverifiedStatus>, value: &[u8]) -> Self {
+    fn from_status(name: &str, checked: Result<FleetNodeStatus, StatusRejection>, value: &[u8]) -> Self {
         let rejection = checked.as_ref().err().copied();
         let base = Self {
             node: name.to_owned(),
             health: "unverified",
-            enrolled: rejection != Some(UnverifiedStatus::NotEnrolled),
+            enrolled: rejection != Some(StatusRejection::NotEnrolled),
             verified: rejection.is_none(),
             stale: true,
             note: rejection.map(|rejection| rejection.to_string()),
@@ -253,7 +254,7 @@ impl NodeView {
 
 impl SlotView {
     fn from_held(held: &HeldSlot, now_ms: u64) -> Self {
-        let claim = held.claim();
+        let claim = held.parse_claim();
         let since_ms = claim.as_ref().map(|claim| claim.since_ms);
         Self {
             slot: held.slot.to_string(),

@@ -24,12 +24,12 @@ pub struct PostsBoard {
     pub incidents: Vec<IncidentRow>,
     /// Personas whose latest write to their memory was refused.
     #[serde(default)]
-    pub unsaved_memory: Vec<UnsavedRow>,
+    pub unsaved_memory: Vec<UnsavedMemoryRow>,
     #[serde(default)]
     pub refused_placements: Vec<RefusedPlacement>,
     /// Personas whose ticks often fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failing_ticks: Vec<FailingRow>,
+    pub failing_ticks: Vec<FailingTicksRow>,
     /// Today's ticks and questions, if there is a daily limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<DailyUsage>,
@@ -97,7 +97,7 @@ pub struct IncidentRow {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct UnsavedRow {
+pub struct UnsavedMemoryRow {
     pub persona: String,
     pub since: String,
     /// One message for each of the persona's memory files that was not saved.
@@ -105,7 +105,7 @@ pub struct UnsavedRow {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct FailingRow {
+pub struct FailingTicksRow {
     pub persona: String,
     #[serde(flatten)]
     pub ticks: FailingTicks,

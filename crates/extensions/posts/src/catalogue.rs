@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// The wrappers, CLIs and models available on a node.
 #[derive(Clone, Debug, Default)]
-pub struct Catalogue {
+pub struct PlacementCatalogue {
     pub members: Vec<CatalogueMember>,
     /// The model name for each tier, by vendor. If a vendor has no entry, its wrappers use their configured models.
     pub models: BTreeMap<String, BTreeMap<Tier, String>>,
@@ -48,7 +48,7 @@ pub enum PreferenceConflict {
     NoHarness { line: String, offered: String, key: &'static str },
 }
 
-impl Catalogue {
+impl PlacementCatalogue {
     /// Every combination of wrapper, model tier and CLI that `persona` accepts. Ordered by vendor, then tier (highest
     /// first), then CLI.
     pub fn placements(
@@ -57,9 +57,9 @@ impl Catalogue {
         wanted: &PlacementPreferences,
     ) -> Result<Vec<Placement>, PreferenceConflict> {
         if wanted.model_lines.is_empty() {
-            let own =
+            let own_member =
                 self.members.iter().find(|member| member.name == persona).ok_or(PreferenceConflict::LinesNotListed)?;
-            return self.placements_on_line(persona, wanted, &own.vendor, &[own]);
+            return self.placements_on_vendor(persona, wanted, &own_member.vendor, &[own_member]);
         }
 
         let mut all = Vec::new();
@@ -67,13 +67,13 @@ impl Catalogue {
             let mut members: Vec<_> = self.members.iter().filter(|member| member.vendor == *line).collect();
             // The persona's own wrapper comes first.
             members.sort_by_key(|member| member.name != persona);
-            all.extend(self.placements_on_line(persona, wanted, line, &members)?);
+            all.extend(self.placements_on_vendor(persona, wanted, line, &members)?);
         }
         Ok(all)
     }
 
     /// The placements that `persona` accepts among `members`, which all belong to the vendor `line`.
-    fn placements_on_line(
+    fn placements_on_vendor(
         &self,
         persona: &str,
         wanted: &PlacementPreferences,
@@ -84,6 +84,8 @@ impl Catalogue {
             return Err(PreferenceConflict::NoMember { line: line.to_owned() });
         }
 
+        // Start with every pair of a member and one of its CLIs. Each of the persona's lists of CLIs then narrows and
+        // reorders the pairs.
         let mut offers: Vec<_> =
             members.iter().flat_map(|member| member.harnesses.iter().map(move |harness| (*member, harness))).collect();
         let restrictions =

@@ -16,12 +16,12 @@ pub struct CliPreset {
     pub extra_args: Vec<String>,
     /// True if these settings were derived from the persona's `command` key instead of being configured directly. The
     /// wrapper's own persona then still runs that command as written.
-    pub is_command: bool,
+    pub is_from_command: bool,
 }
 
 /// A call of a vendor's CLI, split into the CLI's settings and the prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommandLine {
+pub struct ParsedCliCommand {
     pub preset: CliPreset,
     pub permissions: Permissions,
     pub prompt: String,
@@ -39,13 +39,14 @@ pub enum UnrecognisedCommand {
     NoPrompt,
 }
 
-impl CommandLine {
+impl ParsedCliCommand {
     /// Parses a direct call of a known CLI. It must pass exactly one prompt, and only options that a preset has.
     pub fn parse(argv: &[String]) -> Result<Self, UnrecognisedCommand> {
         let harness = Harness::of_command(argv).ok_or(UnrecognisedCommand::NotACli)?;
         let mut words = argv[1..].iter().map(String::as_str);
         let adapter = preset::adapter(harness);
-        if !adapter.subcommands.is_empty() && !words.next().is_some_and(|word| adapter.subcommands.contains(&word)) {
+        let needs_subcommand = !adapter.subcommands.is_empty();
+        if needs_subcommand && !words.next().is_some_and(|word| adapter.subcommands.contains(&word)) {
             return Err(UnrecognisedCommand::NoPrompt);
         }
 
@@ -89,7 +90,7 @@ impl CommandLine {
             }
         }
 
-        let preset = CliPreset { harness, program: Some(argv[0].clone()), model, extra_args, is_command: true };
+        let preset = CliPreset { harness, program: Some(argv[0].clone()), model, extra_args, is_from_command: true };
         match prompts[..] {
             [prompt] if !prompt.trim().is_empty() => Ok(Self { preset, permissions, prompt: prompt.to_owned() }),
             _ => Err(UnrecognisedCommand::NoPrompt),
@@ -100,9 +101,10 @@ impl CommandLine {
 /// Converts the value of a CLI option such as `--permission-mode` or `--sandbox`. Returns `None` for a value that no
 /// preset passes.
 fn permissions_for_mode(value: &str) -> Option<Permissions> {
-    let passes = |arguments: &[&str]| arguments.iter().flat_map(|word| word.split('=')).nth(1) == Some(value);
-    let is_edit = preset::adapters().filter_map(|adapter| adapter.edit).any(passes);
-    let is_full = preset::adapters().any(|adapter| passes(adapter.full));
+    // A preset's arguments have the form `--option value` or `--option=value`.
+    let passes_value = |arguments: &[&str]| arguments.iter().flat_map(|word| word.split('=')).nth(1) == Some(value);
+    let is_edit = preset::adapters().filter_map(|adapter| adapter.edit_args).any(passes_value);
+    let is_full = preset::adapters().any(|adapter| passes_value(adapter.full_access_args));
 
     if is_edit {
         Some(Permissions::Edit)
@@ -118,8 +120,8 @@ mod tests {
     use super::*;
     use zeta_bft_harness::PresetOptions;
 
-    fn parse(line: &str) -> Result<CommandLine, UnrecognisedCommand> {
-        CommandLine::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    fn parse(line: &str) -> Result<ParsedCliCommand, UnrecognisedCommand> {
+        ParsedCliCommand::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
@@ -132,7 +134,7 @@ mod tests {
                 else {
                     continue;
                 };
-                let found = CommandLine::parse(&argv).unwrap_or_else(|error| panic!("{argv:?} {error}"));
+                let found = ParsedCliCommand::parse(&argv).unwrap_or_else(|error| panic!("{argv:?} {error}"));
                 assert_eq!((found.preset.harness, found.permissions), (harness, permissions));
                 assert_eq!((found.preset.model.as_deref(), Some(found.prompt.as_str())), (model, prompt));
             }

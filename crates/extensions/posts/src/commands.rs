@@ -16,7 +16,7 @@ pub fn show(paths: &Paths, count: u32, json: bool) -> Result<ExitCode, Failure> 
         let hint = "start them with `zeta-bft up`, or see `systemctl status 'zeta-guard-post-*'`";
         Failure::new("no guard post is running").hint(hint).code(3)
     })?;
-    diagnoses::fill_from_answers(paths, &mut board);
+    diagnoses::fill_missing_diagnoses(paths, &mut board);
 
     print(&if json { json_line(&board)? } else { view::render_board(&board, Terminal::stdout()) })?;
     Ok(ExitCode::from(u8::from(board.summary.is_understaffed())))

@@ -22,9 +22,9 @@ use crate::settings::PostsConfig;
 use crate::state::{PostsState, TickClaim};
 use crate::store::unique_id;
 use crate::{layout, status};
-use call::{CallEnd, WrapperCall};
+use call::{WrapperCall, WrapperCallOutcome};
 use observer::FactsObserver;
-use shared::SharedStateAccess;
+use shared::{RefreshedState, SharedStateAccess};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_WHEN_DUE: Duration = Duration::from_millis(50);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct PostConfig {
+pub struct GuardPostConfig {
     pub number: u32,
     pub paths: Paths,
     pub posts: Arc<PostsConfig>,
@@ -59,22 +59,26 @@ pub struct PostConfig {
 }
 
 struct GuardPost<B> {
-    config: Arc<PostConfig>,
+    config: Arc<GuardPostConfig>,
     shared: SharedStateAccess,
     observer: FactsObserver<B>,
-    /// The scheduler's reservation for the tick that `call` is running.
-    active: Option<TickClaim>,
-    call: JoinSet<CallEnd>,
+    /// The scheduler's reservation for the tick that `wrapper_call` is running.
+    active_claim: Option<TickClaim>,
+    wrapper_call: JoinSet<WrapperCallOutcome>,
     /// The board that this post last published, and when.
-    published: Option<(Timestamp, PostsBoard)>,
+    published_board: Option<(Timestamp, PostsBoard)>,
     /// When something last happened; the post polls less often after `QUIET_AFTER` without activity. Activity is a tick
     /// on any post, a rebuild of the shared state, or a change in a unit's state or the warden's status.
-    busy_at: Timestamp,
+    last_activity_at: Timestamp,
 }
 
 /// Runs a guard post until `shutdown` completes. A running tick is then stopped. Another post will save that tick's
 /// changes to the persona's memory files.
-pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Future<Output = ()>) -> io::Result<()> {
+pub async fn run<B: Backend>(
+    config: GuardPostConfig,
+    backend: B,
+    shutdown: impl Future<Output = ()>,
+) -> io::Result<()> {
     let config = Arc::new(config);
     let paths = &config.paths;
     let number = config.number;
@@ -84,10 +88,10 @@ pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Futu
         shared: SharedStateAccess::new(paths, Arc::clone(&config.posts))?,
         observer: FactsObserver::new(Arc::clone(&config), backend),
         config: Arc::clone(&config),
-        active: None,
-        call: JoinSet::new(),
-        published: None,
-        busy_at: clock::now(),
+        active_claim: None,
+        wrapper_call: JoinSet::new(),
+        published_board: None,
+        last_activity_at: clock::now(),
     };
     tracing::info!(post = number, "guard post ready");
     notify(&[sd_notify::NotifyState::Ready]);
@@ -118,47 +122,50 @@ impl<B: Backend> GuardPost<B> {
                 if last_error.as_ref() != Some(error) {
                     tracing::error!(post = self.config.number, "{error}; no tick can start");
                 }
-                self.publish_status(PostsBoard::unstaffed(self.config.posts.plan.count, "unstaffed", error));
+                self.publish_status(PostsBoard::unstaffed(self.config.posts.plan.post_count, "unstaffed", error));
             }
             last_error = error;
 
             // Wake at the same moment as the other posts, so that the warden answers all their queries in one wake-up.
             let now = clock::now();
-            let poll = if now.saturating_since(self.busy_at) < QUIET_AFTER { POLL_INTERVAL } else { POLL_WHEN_QUIET };
+            let poll =
+                if now.saturating_since(self.last_activity_at) < QUIET_AFTER { POLL_INTERVAL } else { POLL_WHEN_QUIET };
             let next_round = (now + round.unwrap_or(POLL_INTERVAL)).min(now.next_multiple_of(poll));
             tokio::select! {
-                Some(end) = self.call.join_next() => self.on_call_ended(end.unwrap_or(CallEnd::Closed)).await,
-                () = self.observer.changed() => self.busy_at = clock::now(),
+                Some(end) = self.wrapper_call.join_next() => self.on_call_ended(end.unwrap_or(WrapperCallOutcome::Closed)).await,
+                () = self.observer.wait_for_change() => self.last_activity_at = clock::now(),
                 () = alarm.sleep_until(next_round) => {}
             }
         }
     }
 
-    /// Runs one iteration of the guard post's loop, and returns the longest time to wait before the next.
+    /// Runs one iteration of the guard post's loop: collects finished ticks, starts the next one if it is due, and
+    /// publishes the board. Returns the longest time to wait before the next iteration.
     async fn run_round(&mut self) -> io::Result<Duration> {
         let config = Arc::clone(&self.config);
         let plan = &config.posts.plan;
         let mut facts = self.observer.gather_facts(POLL_INTERVAL / 2).await;
-        let (mut state, is_unsaved) = self.shared.read(&facts)?;
+        let RefreshedState { mut state, is_unsaved } = self.shared.read(&facts)?;
 
         // If the operator has held or stopped the running tick's persona or guard post, end the tick. Do this before
         // writing any file, so that a failed write cannot prevent it.
-        if let Some(claim) = &self.active
-            && (Scheduler { plan, facts: &facts }).must_end(&state, claim)
+        if let Some(claim) = &self.active_claim
+            && (Scheduler { plan, facts: &facts }).must_end_tick(&state, claim)
         {
             let TickClaim { persona, instance, .. } = claim;
             tracing::info!(persona, instance, "held or stopped by the operator; ending the tick");
-            self.call.abort_all();
+            self.wrapper_call.abort_all();
         }
 
         if is_unsaved {
+            // An update saves the refreshed state even if it changes nothing else.
             state = self.shared.update(&facts, |_, _| ()).await?.0;
         }
-        let mut state = self.settle_ticks(&facts, state).await?;
+        let mut state = self.collect_finished_ticks(&facts, state).await?;
 
-        let can_start = self.active.is_none()
+        let can_start = self.active_claim.is_none()
             && !self.observer.awaits_first_report()
-            && Scheduler { plan, facts: &facts }.can_start(&state, config.number);
+            && Scheduler { plan, facts: &facts }.can_start_tick(&state, config.number);
         if can_start {
             // Fetch fresh facts before starting a tick, in case the operator has just placed a hold.
             facts = self.observer.gather_facts(Duration::ZERO).await;
@@ -166,12 +173,12 @@ impl<B: Backend> GuardPost<B> {
         }
 
         let scheduler = Scheduler { plan, facts: &facts };
-        self.publish_status(scheduler.board(&state));
-        if state.claims().next().is_some() || state.rebuild.is_some() {
-            self.busy_at = clock::now();
+        self.publish_status(scheduler.build_board(&state));
+        if state.running_claims().next().is_some() || state.rebuild.is_some() {
+            self.last_activity_at = clock::now();
         }
 
-        let due_ms = if self.active.is_none() { scheduler.next_tick_due(&state, config.number) } else { None };
+        let due_ms = if self.active_claim.is_none() { scheduler.next_tick_due(&state, config.number) } else { None };
         Ok(match due_ms.map(|due_ms| due_ms.saturating_sub(clock::unix_ms())) {
             Some(0) => POLL_WHEN_DUE,
             Some(wait) => POLL_WHEN_QUIET.min(Duration::from_millis(wait)),
@@ -194,21 +201,21 @@ impl<B: Backend> GuardPost<B> {
 
         if let Some(claim) = claim {
             let call = WrapperCall::new(Arc::clone(&self.config), claim.clone(), &state, self.observer.warden_view());
-            self.call.spawn(call.run());
-            self.active = Some(claim);
+            self.wrapper_call.spawn(call.run());
+            self.active_claim = Some(claim);
         }
         Ok(state)
     }
 
     /// Handles the end of a call to a wrapper. If the tick may have started, it stays reserved until
-    /// [`Self::settle_ticks`] confirms its end.
-    async fn on_call_ended(&mut self, end: CallEnd) {
-        let Some(claim) = self.active.take() else { return };
-        if let CallEnd::NotStarted(why) = end {
+    /// [`Self::collect_finished_ticks`] confirms its end.
+    async fn on_call_ended(&mut self, end: WrapperCallOutcome) {
+        let Some(claim) = self.active_claim.take() else { return };
+        if let WrapperCallOutcome::NotStarted(why) = end {
             tracing::warn!(persona = claim.persona, member = claim.placement.member, why, "the tick did not start");
             let facts = self.observer.gather_facts(POLL_INTERVAL).await;
             // Release the reservation for the tick that did not start. A failure here can be ignored, because
-            // `settle_ticks` releases it anyway once the deadline for starting has passed.
+            // `collect_finished_ticks` releases it anyway once the deadline for starting has passed.
             let finish = self.shared.update(&facts, move |scheduler, state| {
                 scheduler.finish_tick(state, &claim.instance, &TickOutcome::NotStarted)
             });
@@ -219,9 +226,9 @@ impl<B: Backend> GuardPost<B> {
     /// Publishes the board if it has changed, and with it a heartbeat. Without a change, only the heartbeat is written,
     /// at most once per [`HEARTBEAT_INTERVAL`].
     fn publish_status(&mut self, board: PostsBoard) {
-        let PostConfig { paths, number, .. } = &*self.config;
+        let GuardPostConfig { paths, number, .. } = &*self.config;
         let now = clock::now();
-        let previous = self.published.as_ref();
+        let previous = self.published_board.as_ref();
         let is_new = previous.is_none_or(|(_, published)| *published != board);
         if !is_new && previous.is_some_and(|(at, _)| now.saturating_since(*at) < HEARTBEAT_INTERVAL) {
             return;
@@ -229,7 +236,7 @@ impl<B: Backend> GuardPost<B> {
 
         let row_of =
             |board: &PostsBoard| board.posts.iter().find(|row| row.post == *number).cloned().unwrap_or_default();
-        log_assignment(&previous.map(|(_, board)| row_of(board)).unwrap_or_default(), &row_of(&board));
+        log_assignment_change(&previous.map(|(_, board)| row_of(board)).unwrap_or_default(), &row_of(&board));
         set_status(|| match row_of(&board) {
             PostRow { persona: Some(persona), model_line: Some(line), why, .. } => {
                 format!("{persona} works on {line} ({why})")
@@ -239,14 +246,14 @@ impl<B: Backend> GuardPost<B> {
 
         let written = if is_new { status::publish_board(paths, *number, &board) } else { Ok(()) };
         match written.and_then(|()| status::publish_heartbeat(paths, *number, board.summary)) {
-            Ok(()) => self.published = Some((now, board)),
+            Ok(()) => self.published_board = Some((now, board)),
             Err(error) => tracing::warn!(post = number, %error, "cannot publish the post's status"),
         }
     }
 }
 
 /// Logs a change of a post's assignment. Failover and fail-back are logged as warnings.
-fn log_assignment(before: &PostRow, row: &PostRow) {
+fn log_assignment_change(before: &PostRow, row: &PostRow) {
     if (&before.persona, &before.model_line) == (&row.persona, &row.model_line) {
         return;
     }

@@ -24,22 +24,25 @@ pub fn diagnosis_from_answers(
     subject: &str,
     episode: &str,
 ) -> Option<IncidentDiagnosis> {
-    let about_subject =
-        summaries.iter().rev().filter(|summary| summary.subject == subject && summary.workload.is_none());
-    about_subject.filter(|summary| summary.page_open || summary.episode == episode).find_map(|summary| {
-        let (answer, found) = summary.opinions.iter().find_map(|answer| Some((answer, answer.reply.diagnosis()?)))?;
+    let is_relevant = |summary: &&DiagnosisSummary| {
+        let is_about_subject = summary.subject == subject && summary.workload.is_none();
+        is_about_subject && (summary.page_open || summary.episode == episode)
+    };
+    summaries.iter().rev().filter(is_relevant).find_map(|summary| {
+        let (answer, diagnosis) =
+            summary.opinions.iter().find_map(|answer| Some((answer, answer.reply.diagnosis()?)))?;
         Some(IncidentDiagnosis {
             persona: answer.persona.clone(),
             model_line: answer.vendor.clone(),
             instance: summary.id.to_string(),
             at_ms: summary.asked_ms?,
-            lines: vec![found.cause.clone(), found.next_step.clone()],
+            lines: vec![diagnosis.cause.clone(), diagnosis.next_step.clone()],
         })
     })
 }
 
 /// Gives each incident without a diagnosis the answer to a question, if there is one.
-pub(crate) fn fill_from_answers(paths: &Paths, board: &mut PostsBoard) {
+pub(crate) fn fill_missing_diagnoses(paths: &Paths, board: &mut PostsBoard) {
     let summaries = store::read_public(paths);
     for IncidentRow { subject, episode, diagnosis, .. } in &mut board.incidents {
         if diagnosis.is_none() {

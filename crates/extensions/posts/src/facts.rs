@@ -10,24 +10,24 @@ pub const ALL_SUBJECTS: &str = "*";
 #[derive(Clone, Debug, Default)]
 pub struct SchedulerFacts {
     /// The current time, in Unix milliseconds.
-    pub now: u64,
+    pub now_ms: u64,
     /// Posts with a fresh heartbeat.
     pub live_posts: BTreeSet<u32>,
     /// Personas that the operator has paused without a warden hold, for example by stopping the unit.
     pub paused: BTreeMap<String, PauseReason>,
     /// The wrappers that are running, according to systemd.
-    pub running: BTreeSet<String>,
+    pub running_wrappers: BTreeSet<String>,
     /// When each running wrapper started, in Unix milliseconds.
-    pub started: BTreeMap<String, u64>,
+    pub wrapper_started_at: BTreeMap<String, u64>,
     /// When the operator last ran `zeta-bft release` for each persona, in Unix milliseconds.
-    pub released: BTreeMap<String, u64>,
+    pub released_at: BTreeMap<String, u64>,
     /// `None` while the warden does not answer.
-    pub committee: Option<CommitteeReport>,
+    pub committee: Option<WardenHealthReport>,
 }
 
 /// What the warden reports about the members and the other subjects.
 #[derive(Clone, Debug, Default)]
-pub struct CommitteeReport {
+pub struct WardenHealthReport {
     pub orders: WardenOrders,
     /// The members (wrappers) that a quorum of agents reports as broken.
     pub broken: BTreeSet<String>,
@@ -35,9 +35,9 @@ pub struct CommitteeReport {
     pub up: BTreeSet<String>,
     /// The members (wrappers) that were just repaired and need a tick to confirm the repair, each with that repair's
     /// id.
-    pub repairs: BTreeMap<String, String>,
+    pub untested_repairs: BTreeMap<String, String>,
     /// Subjects with no repair step left.
-    pub spent: Vec<SpentLadder>,
+    pub unrepairable: Vec<UnrepairableSubject>,
 }
 
 /// The holds and quarantines from the warden's last report. They stay in force while the warden is down.
@@ -52,7 +52,7 @@ pub struct WardenOrders {
 
 /// A subject for which every repair step has failed.
 #[derive(Clone, Debug)]
-pub struct SpentLadder {
+pub struct UnrepairableSubject {
     pub subject: String,
     pub episode: String,
     pub vendor: Option<String>,
@@ -66,5 +66,5 @@ pub enum PauseReason {
     /// The persona's unit is stopped, disabled, masked, removed, or frozen with `systemctl freeze`.
     Stopped,
     /// systemd has not reported the state of the persona's unit yet, so it is unknown whether the unit is stopped.
-    Unseen,
+    UnitStateUnknown,
 }

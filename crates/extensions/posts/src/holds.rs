@@ -21,7 +21,7 @@ fn hold_file(paths: &Paths, persona: &str) -> StoredFile<PersonaHold> {
 }
 
 /// Writes the hold file of `persona`, replacing any earlier one.
-pub fn place(paths: &Paths, persona: &str, until_ms: Option<u64>, reason: &str) -> io::Result<()> {
+pub fn place_hold(paths: &Paths, persona: &str, until_ms: Option<u64>, reason: &str) -> io::Result<()> {
     create_directory(paths)?;
     hold_file(paths, persona).write(&PersonaHold { until_ms, reason: reason.to_owned() })
 }

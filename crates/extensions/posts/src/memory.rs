@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_net::v1::MemoryChange;
 use zeta_bft_untrusted as untrusted;
-use zeta_bft_untrusted::mask::mask_original;
+use zeta_bft_untrusted::mask::mask_conservatively;
 
 pub const MAX_FILES: usize = 64;
 pub const MAX_FILE_BYTES: usize = 64 * 1024;
@@ -24,7 +24,7 @@ pub const MAX_TOTAL_BYTES: usize = 128 * 1024;
 pub const MAX_COPY_BYTES: usize = 2 * MAX_TOTAL_BYTES;
 /// Maximum number of conflict copies (files kept when two ticks changed the same file) passed to one tick. Their total
 /// size is limited to [`MAX_FILE_BYTES`], so that the request fits into one gRPC message.
-const MAX_HANDED_COPIES: usize = 8;
+const MAX_COPIES_PER_TICK: usize = 8;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_DEPTH: usize = 4;
 /// The maximum number of messages per tick about memory files that could not be saved.
@@ -34,8 +34,8 @@ pub const MAX_NOTES: usize = 8;
 const FILE_OVERHEAD: usize = MAX_PATH_BYTES + 16;
 const DIGEST_BYTES: usize = 64;
 /// The most bytes of a gRPC message that the result of [`files_for_tick`] takes.
-pub(crate) const MAX_HANDED_BYTES: usize =
-    MAX_TOTAL_BYTES + MAX_FILE_BYTES + (MAX_FILES + MAX_HANDED_COPIES) * FILE_OVERHEAD;
+pub(crate) const MAX_TICK_MEMORY_BYTES: usize =
+    MAX_TOTAL_BYTES + MAX_FILE_BYTES + (MAX_FILES + MAX_COPIES_PER_TICK) * FILE_OVERHEAD;
 /// The most bytes of a gRPC message that a tick's changes take. A tick can write [`MAX_FILES`] files, and delete twice
 /// as many.
 pub const MAX_CHANGES_BYTES: usize = MAX_TOTAL_BYTES + 3 * MAX_FILES * (FILE_OVERHEAD + DIGEST_BYTES);
@@ -94,7 +94,7 @@ pub fn digest(text: &str) -> String {
 
 /// Refuses a memory file's path if it is too long or too deep, has unusual characters, or looks like a credential or a
 /// hook.
-pub fn check_path(path: &str) -> Result<(), MemoryRefusal> {
+pub fn validate_memory_path(path: &str) -> Result<(), MemoryRefusal> {
     let is_plain = |part: &str| {
         part.starts_with(|c: char| c.is_alphanumeric() || c == '_')
             && part.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
@@ -122,7 +122,7 @@ fn sanitise_text(text: &str) -> Result<String, MemoryRefusal> {
         return Err(MemoryRefusal::Sensitive);
     }
 
-    let masked = text.split('\n').map(mask_original).collect::<Vec<_>>().join("\n");
+    let masked = text.split('\n').map(mask_conservatively).collect::<Vec<_>>().join("\n");
     if masked.len() > MAX_FILE_BYTES { Err(MemoryRefusal::TooLarge) } else { Ok(masked) }
 }
 
@@ -142,7 +142,7 @@ pub(crate) fn files_for_tick(files: &MemoryFiles) -> MemoryFiles {
         if !is_conflict_copy(path) {
             return true;
         }
-        let fits = count < MAX_HANDED_COPIES && bytes + text.len() <= MAX_FILE_BYTES;
+        let fits = count < MAX_COPIES_PER_TICK && bytes + text.len() <= MAX_FILE_BYTES;
         if fits {
             count += 1;
             bytes += text.len();
@@ -162,20 +162,23 @@ pub fn apply_changes(files: &mut MemoryFiles, changes: &[MemoryChange], author: 
 
     let mut notes = Vec::new();
     for MemoryChange { path, text, base } in changes {
-        let is_current = files.get(path).map(|text| digest(text)) == *base;
+        // `base` is the digest of the file as the tick received it. A change without `text` is a deletion.
+        let is_unchanged_since = files.get(path).map(|text| digest(text)) == *base;
         let stored = match text.as_deref().map(sanitise_text) {
-            None if is_current => {
+            None if is_unchanged_since => {
                 files.remove(path);
                 Ok(())
             }
             None => Ok(()),
             Some(Err(refusal)) => Err(refusal),
-            Some(Ok(text)) if is_current || files.get(path) == Some(&text) => match insert_file(files, path, &text) {
-                Err(MemoryRefusal::Full | MemoryRefusal::Collision) if author.is_late => {
-                    insert_conflict_copy(files, path, &text, author.instance, &mut notes)
+            Some(Ok(text)) if is_unchanged_since || files.get(path) == Some(&text) => {
+                match insert_file(files, path, &text) {
+                    Err(MemoryRefusal::Full | MemoryRefusal::Collision) if author.is_late => {
+                        insert_conflict_copy(files, path, &text, author.instance, &mut notes)
+                    }
+                    stored => stored,
                 }
-                stored => stored,
-            },
+            }
             Some(Ok(text)) => insert_conflict_copy(files, path, &text, author.instance, &mut notes),
         };
         if let Err(refusal) = stored {
@@ -192,13 +195,14 @@ fn insert_conflict_copy(
     files: &mut MemoryFiles,
     path: &str,
     text: &str,
-    id: &str,
+    tick_id: &str,
     notes: &mut Vec<String>,
 ) -> Result<(), MemoryRefusal> {
-    check_path(path)?;
-    let suffix = format!(".from-{id}");
+    validate_memory_path(path)?;
+    let suffix = format!(".from-{tick_id}");
     let mut copy = format!("{path}{suffix}");
-    if check_path(&copy).is_err() || has_path_collision(files, &copy) {
+    // If the copy's path is too long or clashes, name the copy after the path's digest.
+    if validate_memory_path(&copy).is_err() || has_path_collision(files, &copy) {
         copy = format!("{}{suffix}", &digest(path)[..16]);
     }
 
@@ -220,7 +224,7 @@ fn has_path_collision(files: &MemoryFiles, path: &str) -> bool {
 /// Adds or replaces one file, if its path is allowed and it fits. Conflict copies and ordinary files have separate
 /// limits.
 fn insert_file(files: &mut MemoryFiles, path: &str, text: &str) -> Result<(), MemoryRefusal> {
-    check_path(path)?;
+    validate_memory_path(path)?;
     if has_path_collision(files, path) {
         return Err(MemoryRefusal::Collision);
     }

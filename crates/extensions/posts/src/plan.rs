@@ -4,30 +4,30 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::wire::v1::TickName;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 pub use zeta_bft_harness::settings::{DailyLimits, Tier};
 
 /// The checked `[posts]` configuration.
 #[derive(Clone, Debug)]
 pub struct PostsPlan {
-    pub count: u32,
+    pub post_count: u32,
     /// The personas in default order. Without rotation, the first `count` personas work at the posts. The rest are
     /// reserves, which take over when one of those cannot work.
     pub personas: Vec<PersonaPlan>,
     pub line_limits: BTreeMap<String, DailyLimits>,
-    pub rotation: Option<Rotation>,
+    pub rotation: Option<RotationSettings>,
     pub failover: FailoverTiming,
-    pub refused: Vec<RefusedPlacement>,
+    pub refused_placements: Vec<RefusedPlacement>,
     /// Whether ticks diagnose incidents. False if `[diagnosis]` is configured, because that feature does it instead.
     pub ticks_diagnose: bool,
 }
 
 impl PostsPlan {
     /// Whether any persona or vendor has a daily limit.
-    pub fn has_limits(&self) -> bool {
+    pub fn has_daily_limits(&self) -> bool {
         let persona_limits = self.personas.iter().map(|persona| persona.limits);
-        persona_limits.chain(self.line_limits.values().copied()).any(DailyLimits::is_set)
+        persona_limits.chain(self.line_limits.values().copied()).any(DailyLimits::has_any_limit)
     }
 
     pub fn persona(&self, name: &str) -> Option<&PersonaPlan> {
@@ -52,7 +52,7 @@ pub struct PersonaPlan {
     pub vendor: Option<String>,
     /// The combinations of wrapper, model tier and CLI that the persona may use, best first. Never empty.
     pub placements: Vec<Placement>,
-    pub interval: Duration,
+    pub tick_interval: Duration,
     /// The longest wait before retrying a vendor, even if the vendor names a later reset time.
     pub blocked_retry_max: Duration,
     pub limits: DailyLimits,
@@ -87,8 +87,8 @@ impl RefusedPlacement {
     pub fn fix_advice(&self) -> String {
         format!(
             "replace `command` with `harness` and `prompt` in {}, then {}",
-            platform().persona_table_name(&self.culprit),
-            platform().apply_advice()
+            current_platform().persona_table_name(&self.culprit),
+            current_platform().apply_config_advice()
         )
     }
 }
@@ -99,8 +99,9 @@ impl std::fmt::Display for RefusedPlacement {
     }
 }
 
+/// The checked `[posts.rotation]` table: how often the assignments change, which parts of them, and in which order.
 #[derive(Clone, Debug)]
-pub struct Rotation {
+pub struct RotationSettings {
     pub interval: Duration,
     pub dimensions: Vec<RotationDimension>,
     pub policy: RotationPolicy,
@@ -132,13 +133,13 @@ pub struct FailoverTiming {
     /// How long a persona must wait after a failover before it tries to fail back.
     pub min_stay: Duration,
     /// If a rate limit resets within this time, the persona waits instead of failing over.
-    pub wait_out: Duration,
+    pub max_rate_limit_wait: Duration,
 }
 
 impl Default for FailoverTiming {
     fn default() -> Self {
         let minutes = Duration::from_mins;
-        Self { retry: minutes(1), retry_max: minutes(15), min_stay: minutes(10), wait_out: minutes(1) }
+        Self { retry: minutes(1), retry_max: minutes(15), min_stay: minutes(10), max_rate_limit_wait: minutes(1) }
     }
 }
 

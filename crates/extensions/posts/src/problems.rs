@@ -1,14 +1,14 @@
 //! Reports the guard posts' problems: a post without a persona, a failover, frequent failures, memory files that were
 //! not saved, or a persona's prompt that cannot run on one of that persona's vendors.
 
-use crate::board::{AtCostLimit, FailingRow, PostRow, UnsavedRow};
+use crate::board::{AtCostLimit, FailingTicksRow, PostRow, UnsavedMemoryRow};
 use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
 use crate::status::{self, StaffingSummary};
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::parse_unix_ms;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::problems::disk::FullDisk;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, posts, ticks, wrappers};
 use zeta_bft_untrusted as untrusted;
@@ -59,27 +59,32 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
     problems
 }
 
+/// One problem for each persona and each vendor that has spent its daily cost limit. Invalid names are skipped.
 fn cost_limit_problems(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
     let personas = personas.map(|name| {
-        wrappers::cost_limit_problem(name, reached.by_persona.get(name).copied(), &platform().persona_table_name(name))
-            .with_subject(name)
+        wrappers::cost_limit_problem(
+            name,
+            reached.by_persona.get(name).copied(),
+            &current_platform().persona_table_name(name),
+        )
+        .with_subject(name)
     });
 
     let lines = reached.model_lines.iter().take(MAX_ROWS).filter(|line| VendorId::new(line).is_ok());
     personas.chain(lines.map(|line| {
-        let table = if platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
+        let table = if current_platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
         let spent = reached.by_model_line.get(line).copied();
         Problem { key: Some(line.clone()), ..wrappers::cost_limit_problem(line, spent, &format!("{table}.{line}")) }
     }))
 }
 
-fn failing_ticks_problem(node: &SurveyedNode, row: &FailingRow) -> Option<Problem> {
+fn failing_ticks_problem(node: &SurveyedNode, row: &FailingTicksRow) -> Option<Problem> {
     let name = PersonaId::new(&row.persona).ok()?;
     Some(ticks::failing_ticks_problem(node, &name, &row.ticks, "'zeta-guard-post-*'"))
 }
 
-fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
+fn unsaved_memory_problem(row: &UnsavedMemoryRow) -> Option<Problem> {
     let name = PersonaId::new(&row.persona).ok()?;
     let next_step = format!(
         "Its next brief says why. If this lasts, tell {name} in its prompt to keep less, or go back to a version that \

@@ -20,7 +20,7 @@ pub fn publish_count(paths: &Paths, member: &PersonaId, count: DayCount) -> io::
 
 /// Each member's published count. Reads nothing if the plan has no daily limit.
 pub fn read_counts(paths: &Paths, plan: &PostsPlan) -> BTreeMap<String, DayCount> {
-    if !plan.has_limits() {
+    if !plan.has_daily_limits() {
         return BTreeMap::new();
     }
 

@@ -29,6 +29,7 @@ use placing::{FailoverStep, PlacementChoice, TickBlocker};
 /// The maximum number of ticks that try to diagnose one incident.
 const DIAGNOSIS_ATTEMPTS: u32 = 3;
 
+/// Decides which persona's tick each guard post runs next, from the configuration and the observed facts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scheduler<'a> {
     pub plan: &'a PostsPlan,
@@ -36,7 +37,7 @@ pub(crate) struct Scheduler<'a> {
 }
 
 /// The persona assigned to a guard post, and the wrapper, model and CLI that its next tick would use.
-struct Seat<'a> {
+struct PostAssignment<'a> {
     post: u32,
     persona: &'a PersonaPlan,
     choice: Result<PlacementChoice<'a>, TickBlocker>,
@@ -53,7 +54,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Whether the operator has held or stopped this tick's persona or post, so that the tick must end.
-    pub(crate) fn must_end(&self, state: &PostsState, claim: &TickClaim) -> bool {
+    pub(crate) fn must_end_tick(&self, state: &PostsState, claim: &TickClaim) -> bool {
         [claim.persona.as_str(), layout::post_subject(claim.post).as_str()]
             .iter()
             .any(|name| matches!(self.pause_reason(state, name), Some(PauseReason::Held | PauseReason::Stopped)))
@@ -62,11 +63,13 @@ impl<'a> Scheduler<'a> {
     /// When the next tick of `post` is due, in Unix milliseconds. `None` if the post is down or paused, or its persona
     /// cannot run in any wrapper.
     pub(crate) fn next_tick_due(&self, state: &PostsState, post: u32) -> Option<u64> {
-        let seat = self.assign_seats(state).into_iter().find(|seat| seat.post == post && seat.choice.is_ok())?;
+        let seat =
+            self.assign_personas_to_posts(state).into_iter().find(|seat| seat.post == post && seat.choice.is_ok())?;
         Some(persona_state(state, seat.persona).due)
     }
 
-    /// Reserves the next tick for `post`, if a tick can start now.
+    /// Reserves the next tick for `post`, if a tick can start now. `instance` becomes the tick's ID. Also counts the
+    /// tick towards today's usage, and records whether the persona fails over or returns with it.
     pub(crate) fn reserve_tick(
         &self,
         state: &mut PostsState,
@@ -75,7 +78,8 @@ impl<'a> Scheduler<'a> {
         start_by: BootDeadline,
     ) -> Option<TickClaim> {
         let (persona, PlacementChoice { placement, step }) = self.next_tick_if_ready(state, post)?;
-        let repair = self.facts.committee.as_ref().and_then(|committee| committee.repairs.get(&placement.member));
+        let repair =
+            self.facts.committee.as_ref().and_then(|committee| committee.untested_repairs.get(&placement.member));
         let may_diagnose = self.plan.ticks_diagnose && step != FailoverStep::Trial;
         let claim = TickClaim {
             instance: instance.to_owned(),
@@ -95,10 +99,10 @@ impl<'a> Scheduler<'a> {
             state.owner_ran_last.remove(&placement.member);
         }
 
-        let now = self.facts.now;
+        let now = self.facts.now_ms;
         let entry = state.personas.get_mut(&persona.name)?;
         match step {
-            FailoverStep::Leave(cause) => {
+            FailoverStep::FailOver(cause) => {
                 entry.away = Some(ActiveFailover { placement: placement.clone(), since: now, cause })
             }
             FailoverStep::Return => entry.away = None,
@@ -110,25 +114,25 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Whether [`Self::reserve_tick`] would reserve a tick.
-    pub(crate) fn can_start(&self, state: &PostsState, post: u32) -> bool {
+    pub(crate) fn can_start_tick(&self, state: &PostsState, post: u32) -> bool {
         self.next_tick_if_ready(state, post).is_some()
     }
 
     /// The persona and placement of the next tick of `post`, if that tick is due, its wrapper is free, and no other
     /// post comes first for that wrapper.
     fn next_tick_if_ready(&self, state: &PostsState, post: u32) -> Option<(&'a PersonaPlan, PlacementChoice<'a>)> {
-        let is_waiting = |seat: &Seat<'_>| {
+        let is_waiting = |seat: &PostAssignment<'_>| {
             let entry = persona_state(state, seat.persona);
             entry.running.is_none()
-                && entry.due <= self.facts.now
-                && state.claims().all(|claim| claim.post != seat.post)
+                && entry.due <= self.facts.now_ms
+                && state.running_claims().all(|claim| claim.post != seat.post)
         };
-        let seats = self.assign_seats(state).into_iter().filter(is_waiting);
+        let seats = self.assign_personas_to_posts(state).into_iter().filter(is_waiting);
         let waiting: Vec<_> = seats.filter_map(|seat| Some((seat.post, seat.persona, seat.choice.ok()?))).collect();
 
         let &(_, persona, choice) = waiting.iter().find(|(waiting_post, ..)| *waiting_post == post)?;
         let member = &choice.placement.member;
-        if state.claims().any(|claim| claim.placement.member == *member) {
+        if state.running_claims().any(|claim| claim.placement.member == *member) {
             return None;
         }
 
@@ -147,21 +151,23 @@ impl<'a> Scheduler<'a> {
         self.facts.live_posts.contains(&post) && self.pause_reason(state, layout::post_subject(post).as_str()).is_none()
     }
 
-    /// Assigns personas to the guard posts that are running and not paused.
-    fn assign_seats(&self, state: &PostsState) -> Vec<Seat<'a>> {
+    /// Assigns personas to the guard posts that are running and not paused. Post N gets the Nth persona of
+    /// `state.order`. If that persona is blocked, the next persona without a post replaces it.
+    fn assign_personas_to_posts(&self, state: &PostsState) -> Vec<PostAssignment<'a>> {
         let order = state.order.iter().filter_map(|name| self.plan.persona(name));
-        let all = (1..).zip(order).map(|(post, persona)| Seat {
+        let all = (1..).zip(order).map(|(post, persona)| PostAssignment {
             post,
             persona,
             choice: self.choose_placement(state, persona),
         });
         let (mut seats, spare): (Vec<_>, Vec<_>) =
-            all.partition(|seat| seat.post <= self.plan.count && self.is_post_available(state, seat.post));
+            all.partition(|seat| seat.post <= self.plan.post_count && self.is_post_available(state, seat.post));
 
         let mut reserves = spare.into_iter().filter(|seat| seat.choice.is_ok());
-        for seat in seats.iter_mut().filter(|seat| seat.choice.as_ref().is_err_and(TickBlocker::frees_post)) {
+        for seat in seats.iter_mut().filter(|seat| seat.choice.as_ref().is_err_and(TickBlocker::lets_reserve_take_post))
+        {
             if let Some(reserve) = reserves.next() {
-                *seat = Seat { post: seat.post, ..reserve };
+                *seat = PostAssignment { post: seat.post, ..reserve };
             }
         }
         seats
@@ -181,14 +187,14 @@ fn incident_to_diagnose(state: &PostsState, persona: &PersonaPlan, line: &str) -
     }
 
     let (subject, _) = state.incidents.iter().find(|(subject, incident)| {
-        let own_vendor =
+        let is_same_vendor =
             incident.vendor.as_ref().is_some_and(|vendor| vendor == line || Some(vendor) == persona.vendor.as_ref());
-        let assigned = state.claims().any(|claim| claim.incident.as_ref() == Some(subject));
+        let is_being_diagnosed = state.running_claims().any(|claim| claim.incident.as_ref() == Some(subject));
         incident.open
             && incident.diagnosis.is_none()
             && incident.attempts < DIAGNOSIS_ATTEMPTS
-            && !own_vendor
-            && !assigned
+            && !is_same_vendor
+            && !is_being_diagnosed
     })?;
     Some(subject.clone())
 }

@@ -3,7 +3,7 @@
 pub mod checks;
 pub mod fragments;
 
-use crate::catalogue::Catalogue;
+use crate::catalogue::PlacementCatalogue;
 use crate::command_line::CliPreset;
 use crate::plan::PostsPlan;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use zeta_bft_harness::settings::ReportingSettings;
 #[derive(Clone, Debug)]
 pub struct PostsConfig {
     pub plan: PostsPlan,
-    pub catalogue: Catalogue,
+    pub catalogue: PlacementCatalogue,
     /// The profile of every persona in the plan, by name.
     pub profiles: BTreeMap<String, PersonaProfile>,
     /// The CLI settings of each wrapper that runs a known CLI, whether configured with `harness` or recognised in its
@@ -50,7 +50,7 @@ pub struct AccessToken {
 
 impl PersonaProfile {
     /// The persona's access token, if its ticks on the vendor `line` may receive it.
-    pub fn token_for(&self, line: &str) -> Option<&AccessToken> {
+    pub fn token_for_vendor(&self, line: &str) -> Option<&AccessToken> {
         self.token.as_ref().filter(|token| token.model_lines.iter().any(|allowed| allowed == line))
     }
 }

@@ -9,7 +9,7 @@ use zeta_bft_harness::settings::DailyLimits;
 use zeta_bft_published::recent_ticks::RecentTicks;
 
 /// Together, the guests of a vendor may use its daily limits divided by this number.
-const GUEST_PARTS: u32 = 2;
+const GUEST_LIMIT_DIVISOR: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PostsState {
@@ -33,7 +33,7 @@ pub struct PostsState {
 
 impl PostsState {
     /// The scheduler's reservation for each tick that may still be running.
-    pub fn claims(&self) -> impl Iterator<Item = &TickClaim> {
+    pub fn running_claims(&self) -> impl Iterator<Item = &TickClaim> {
         self.personas.values().filter_map(|persona| persona.running.as_ref())
     }
 }
@@ -86,7 +86,7 @@ pub struct PersonaState {
 impl PersonaState {
     /// The wait between the persona's latest tick and its next, in milliseconds, if no cool-down applies.
     pub fn interval_ms(&self, persona: &PersonaPlan) -> u64 {
-        millis(persona.interval).saturating_mul(self.slow_down.max(1).into())
+        millis(persona.tick_interval).saturating_mul(self.slow_down.max(1).into())
     }
 }
 
@@ -131,6 +131,7 @@ impl BootDeadline {
     }
 }
 
+/// A period in which a persona avoids a wrapper, or one of its models and CLIs, because ticks failed there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cooldown {
     pub placement: Placement,
@@ -147,7 +148,7 @@ pub struct Cooldown {
 impl Cooldown {
     /// Whether this cool-down applies to `placement`. One for a failed tick applies only to its own placement. Any
     /// other applies to the whole wrapper.
-    pub fn covers(&self, placement: &Placement) -> bool {
+    pub fn applies_to_placement(&self, placement: &Placement) -> bool {
         if self.cause == FailoverCause::TickFailed {
             self.placement == *placement
         } else {
@@ -202,11 +203,11 @@ pub struct DailyUsage {
     pub questions: BTreeMap<String, UsageCounts>,
 }
 
-/// A daily usage and the allowance that it counts against, which is `limits` divided by `parts`.
-pub(crate) struct LimitShare {
+/// A daily usage and the allowance that it counts against, which is `limits` divided by `divisor`.
+pub(crate) struct UsageAllowance {
     pub used: UsageCounts,
     pub limits: DailyLimits,
-    pub parts: u32,
+    pub divisor: u32,
 }
 
 impl DailyUsage {
@@ -228,22 +229,25 @@ impl DailyUsage {
         }
 
         let Some(line) = &persona.vendor else { return false };
-        plan.line_limits.get(line).is_some_and(|limits| self.line_usage(plan, line).reaches_any_limit(*limits, 1))
+        plan.line_limits.get(line).is_some_and(|limits| self.vendor_usage(plan, line).reaches_any_limit(*limits, 1))
     }
 
     /// The vendor's daily allowances that a tick of `persona` at `placement` counts against: the whole one, and the
     /// guests' part of it if the persona is a guest there.
-    pub(crate) fn line_shares(
+    pub(crate) fn vendor_allowances(
         &self,
         plan: &PostsPlan,
         persona: &str,
         placement: &Placement,
-    ) -> impl Iterator<Item = LimitShare> {
+    ) -> impl Iterator<Item = UsageAllowance> {
         let line = &placement.model_line;
         let limits = plan.line_limits.get(line).copied().unwrap_or_default();
-        let whole = LimitShare { used: self.line_usage(plan, line), limits, parts: 1 };
-        let guests =
-            LimitShare { used: self.guests.get(line).copied().unwrap_or_default(), limits, parts: GUEST_PARTS };
+        let whole = UsageAllowance { used: self.vendor_usage(plan, line), limits, divisor: 1 };
+        let guests = UsageAllowance {
+            used: self.guests.get(line).copied().unwrap_or_default(),
+            limits,
+            divisor: GUEST_LIMIT_DIVISOR,
+        };
 
         let is_guest = placement.member != persona;
         [whole].into_iter().chain(is_guest.then_some(guests))
@@ -252,24 +256,24 @@ impl DailyUsage {
     /// The most that a tick of `persona` at `placement` may cost, in millionths of a dollar. `None` if no cost limit
     /// applies.
     pub(crate) fn cost_left(&self, plan: &PostsPlan, persona: &str, placement: &Placement) -> Option<u64> {
-        self.limit_shares(plan, persona, placement)
-            .filter_map(|share| share.used.cost_left(share.limits, share.parts))
+        self.all_allowances(plan, persona, placement)
+            .filter_map(|share| share.used.cost_left_micros(share.limits, share.divisor))
             .min()
     }
 
     /// All daily allowances that a tick of `persona` at `placement` counts against: the vendor's and the persona's.
-    pub(crate) fn limit_shares(
+    pub(crate) fn all_allowances(
         &self,
         plan: &PostsPlan,
         persona: &str,
         placement: &Placement,
-    ) -> impl Iterator<Item = LimitShare> {
-        let own = plan.persona(persona).map(|planned| LimitShare {
+    ) -> impl Iterator<Item = UsageAllowance> {
+        let persona_allowance = plan.persona(persona).map(|planned| UsageAllowance {
             used: self.persona_usage(persona),
             limits: planned.limits,
-            parts: 1,
+            divisor: 1,
         });
-        self.line_shares(plan, persona, placement).chain(own)
+        self.vendor_allowances(plan, persona, placement).chain(persona_allowance)
     }
 
     /// What a persona has used today, in ticks and questions together.
@@ -283,7 +287,7 @@ impl DailyUsage {
     }
 
     /// What has been used of a vendor today, in ticks and questions together.
-    pub(crate) fn line_usage(&self, plan: &PostsPlan, line: &str) -> UsageCounts {
+    pub(crate) fn vendor_usage(&self, plan: &PostsPlan, line: &str) -> UsageCounts {
         let members = plan.personas.iter().filter(|persona| persona.vendor.as_deref() == Some(line));
         let questions = members.filter_map(|member| self.questions.get(&member.name));
         questions.chain(self.lines.get(line)).copied().fold(UsageCounts::default(), UsageCounts::plus)

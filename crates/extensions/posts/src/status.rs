@@ -67,7 +67,7 @@ pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, StaffingSummary)> {
 
 /// Whether every live guard post has noticed the holds on `names`. Each must have sent a heartbeat after `since`, and
 /// must list them all in [`PostsBoard::on_hold`].
-pub(crate) fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
+pub(crate) fn have_all_posts_applied_holds(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
     fresh_heartbeats(paths, count).all(|(post, beat)| {
         beat.at_ns > since.as_nanos()
             && read_post_board(paths, post).is_some_and(|board| names.iter().all(|name| board.on_hold.contains(name)))

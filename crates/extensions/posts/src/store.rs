@@ -67,7 +67,7 @@ impl StateStore {
     pub(crate) fn load(&self) -> io::Result<LoadedState> {
         let was_used = self.marker_file().exists();
         let mut bytes = Vec::new();
-        match files::open_plain(&self.state_file()) {
+        match files::open_no_follow(&self.state_file()) {
             Ok(file) => file.take(MAX_BYTES).read_to_end(&mut bytes)?,
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Err(_) if was_used => return Ok(LoadedState::Lost("the file is missing".to_owned())),
@@ -89,7 +89,7 @@ impl StateStore {
     ) -> io::Result<(PostsState, T)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         for attempt in 0..MAX_UPDATE_ATTEMPTS {
-            self.wait_for_others(backoff::exponential_delay(WRITER_WAIT, attempt, 16 * WRITER_WAIT))?;
+            self.wait_for_other_writers(backoff::exponential_delay(WRITER_WAIT, attempt, 16 * WRITER_WAIT))?;
             let draft = self.dir.join(format!("{DRAFT_PREFIX}{}", unique_id()?));
             let committed = self.try_update(&draft, &mut change);
             files::remove(&draft)?;
@@ -137,7 +137,7 @@ impl StateStore {
     }
 
     /// Waits until no other writer has a draft, or until the drafts have stayed the same for `patience`.
-    fn wait_for_others(&self, patience: Duration) -> io::Result<()> {
+    fn wait_for_other_writers(&self, patience: Duration) -> io::Result<()> {
         let mut waiting_for = Vec::new();
         let mut since = clock::now();
         loop {

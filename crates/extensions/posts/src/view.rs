@@ -3,7 +3,7 @@
 use crate::board::{PostRow, PostsBoard};
 use crate::plan::Tier;
 use crate::settings::PostsConfig;
-use zeta_bft_cli::output::plain;
+use zeta_bft_cli::output::replace_controls;
 use zeta_bft_cli::terminal::Terminal;
 
 pub(crate) fn render_board(board: &PostsBoard, terminal: Terminal) -> String {
@@ -46,7 +46,7 @@ pub(crate) fn render_board(board: &PostsBoard, terminal: Terminal) -> String {
     }
     lines.push(format!("next rotation: {}", board.next_rotation.as_deref().unwrap_or("none (static assignments)")));
 
-    let remarks: String = lines.iter().map(|line| plain(line) + "\n").collect();
+    let remarks: String = lines.iter().map(|line| replace_controls(line) + "\n").collect();
     format!(
         "{}\n\n{}\n{}",
         terminal.wrap_lines(&board.summary.to_string()),
@@ -66,12 +66,12 @@ fn row_cells(row: &PostRow) -> [String; 7] {
         row.state.clone(),
         row.why.clone(),
     ]
-    .map(|cell| plain(&cell))
+    .map(|cell| replace_controls(&cell))
 }
 
 /// Describes which vendors, models and CLIs each persona may use, for `check-config`.
 pub fn render_overview(config: &PostsConfig) -> String {
-    let mut text = format!("guard posts: {}\n", config.plan.count);
+    let mut text = format!("guard posts: {}\n", config.plan.post_count);
     for persona in &config.plan.personas {
         let places = persona.placements.iter().map(|placement| {
             let tier = placement.tier.map(|tier| format!(", {}", tier.as_str())).unwrap_or_default();
@@ -79,6 +79,8 @@ pub fn render_overview(config: &PostsConfig) -> String {
         });
         text += &format!("  {}: {}\n", persona.name, places.collect::<Vec<_>>().join(", "));
     }
-    text.extend(config.plan.refused.iter().map(|refused| format!("warning: {refused}; {}\n", refused.fix_advice())));
+    text.extend(
+        config.plan.refused_placements.iter().map(|refused| format!("warning: {refused}; {}\n", refused.fix_advice())),
+    );
     text + &config.notes.iter().map(|note| format!("note: {note}\n")).collect::<String>()
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config};
+use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config_path};
 use zeta_bft_host::{clock, files};
 use zeta_bft_k3s::collector::certificates::first_validity_period;
 use zeta_bft_k3s::settings::config::K3sConfig;
@@ -24,11 +24,11 @@ const CERTIFY_INSPECTOR_STEP: &str = "Run `zeta-bft certify --ca-key FILE --insp
 struct CertificateGroup {
     name: &'static str,
     /// Certificate files, or directories of them.
-    places: Vec<PathBuf>,
+    paths: Vec<PathBuf>,
     /// Whether `zeta-bft-renew.timer` renews it, which it does halfway through its life.
-    is_renewed: bool,
+    is_renewed_by_timer: bool,
     /// The severity to report once a certificate has expired. `None` if the agents report the expiry themselves.
-    once_expired: Option<Severity>,
+    severity_once_expired: Option<Severity>,
     next_step: String,
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn expiry_problems(node: &SurveyedNode) -> Vec<Problem> {
     static CACHE: Mutex<Option<CachedGroups>> = Mutex::new(None);
 
     let paths = &node.paths;
-    let edited = last_valid_config(paths).metadata().and_then(|file| file.modified()).ok();
-    let version = (paths.config().to_owned(), edited);
+    let edited_at = last_valid_config_path(paths).metadata().and_then(|file| file.modified()).ok();
+    let version = (paths.config().to_owned(), edited_at);
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if cache.as_ref().is_none_or(|cached| cached.version != version)
         && let Ok(settings) = crate::load(paths)
@@ -56,11 +56,12 @@ pub(crate) fn expiry_problems(node: &SurveyedNode) -> Vec<Problem> {
     cache.iter().flat_map(|cached| &cached.groups).filter_map(|group| group.expiry_problem(now)).collect()
 }
 
+/// The certificates whose expiry is watched on a node with these settings.
 fn certificate_groups(settings: &Settings) -> Vec<CertificateGroup> {
     let paths = &settings.paths;
-    let mut groups: Vec<_> = settings.k3s.values().filter_map(agents_k3s_group).collect();
+    let mut groups: Vec<_> = settings.k3s.values().filter_map(agents_k3s_certificate_group).collect();
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
-        groups.push(personas_k3s_group(settings.k3s.values().next()));
+        groups.push(personas_k3s_certificate_group(settings.k3s.values().next()));
     }
     if !settings.tcp.is_empty() {
         let agents = settings.personas.keys().map(|persona| paths.tls_certificate(persona.as_str()));
@@ -70,14 +71,15 @@ fn certificate_groups(settings: &Settings) -> Vec<CertificateGroup> {
 }
 
 /// The group of the agents' client certificate for k3s, or `None` if they use no certificate.
-fn agents_k3s_group(config: &K3sConfig) -> Option<CertificateGroup> {
+fn agents_k3s_certificate_group(config: &K3sConfig) -> Option<CertificateGroup> {
     let ApiCredential::Certificate { certificate, .. } = &config.credential else { return None };
+    // zeta-bft has issued the certificate if it is at the default path. Otherwise the operator has supplied it.
     let is_minted = *certificate == CredentialHolder::Agents.certificate_path();
     Some(CertificateGroup {
         name: "the agents' k3s certificate",
-        places: vec![certificate.clone()],
-        is_renewed: is_minted && config.role == NodeRole::Server,
-        once_expired: None,
+        paths: vec![certificate.clone()],
+        is_renewed_by_timer: is_minted && config.role == NodeRole::Server,
+        severity_once_expired: None,
         next_step: if is_minted {
             k3s_renewal_step(CredentialHolder::Agents, config)
         } else {
@@ -86,19 +88,20 @@ fn agents_k3s_group(config: &K3sConfig) -> Option<CertificateGroup> {
     })
 }
 
-fn personas_k3s_group(config: Option<&K3sConfig>) -> CertificateGroup {
+fn personas_k3s_certificate_group(config: Option<&K3sConfig>) -> CertificateGroup {
     // If k3s is not a subject, its role is unknown. A worker's next step works on any node.
     let worker = K3sConfig::new(NodeRole::Agent);
     let config = config.unwrap_or(&worker);
     CertificateGroup {
         name: "the personas' k3s certificate",
-        places: vec![CredentialHolder::Personas.certificate_path()],
-        is_renewed: config.role == NodeRole::Server,
-        once_expired: Some(Severity::Error),
+        paths: vec![CredentialHolder::Personas.certificate_path()],
+        is_renewed_by_timer: config.role == NodeRole::Server,
+        severity_once_expired: Some(Severity::Error),
         next_step: k3s_renewal_step(CredentialHolder::Personas, config),
     }
 }
 
+/// Tells the operator how to renew the k3s certificate of `holder`, which differs between a server and a worker.
 fn k3s_renewal_step(holder: CredentialHolder, config: &K3sConfig) -> String {
     match config.role {
         NodeRole::Server => renewal::RENEW_INSTRUCTIONS.to_owned(),
@@ -110,9 +113,9 @@ fn k3s_renewal_step(holder: CredentialHolder, config: &K3sConfig) -> String {
 fn tls_groups(paths: &Paths, agents: Vec<PathBuf>) -> [CertificateGroup; 3] {
     let group = |name, places, severity, next_step: &str| CertificateGroup {
         name,
-        places,
-        is_renewed: false,
-        once_expired: Some(severity),
+        paths: places,
+        is_renewed_by_timer: false,
+        severity_once_expired: Some(severity),
         next_step: next_step.to_owned(),
     };
     [
@@ -129,9 +132,10 @@ fn tls_groups(paths: &Paths, agents: Vec<PathBuf>) -> [CertificateGroup; 3] {
 }
 
 impl CertificateGroup {
+    /// The group's certificate files. A directory stands for the `*.crt` files in it.
     fn list_files(&self) -> Vec<PathBuf> {
         let mut found = Vec::new();
-        for place in &self.places {
+        for place in &self.paths {
             let Ok(entries) = place.read_dir() else {
                 found.push(place.clone());
                 continue;
@@ -152,13 +156,14 @@ impl CertificateGroup {
             self.list_files().into_iter().filter_map(read).min_by_key(|(validity, _)| validity.end)?;
 
         let mut warn_within = RENEW_BEFORE.as_secs();
-        if self.is_renewed {
+        if self.is_renewed_by_timer {
+            // The timer renews it halfway through its life, so warn only in the last quarter.
             warn_within = warn_within.min(validity.end.saturating_sub(validity.start) / 4);
         }
         let (severity, state) = match validity.end.checked_sub(now) {
-            None => (self.once_expired?, "expired"),
+            None => (self.severity_once_expired?, "expired"),
             Some(left) if left >= warn_within => return None,
-            Some(_) if self.is_renewed => (Severity::Warning, "was not renewed, and expires"),
+            Some(_) if self.is_renewed_by_timer => (Severity::Warning, "was not renewed, and expires"),
             Some(_) => (Severity::Warning, "expires"),
         };
 

@@ -8,7 +8,7 @@ mod subjects;
 
 use self::personas::read_members;
 use super::fragments::ModeWord;
-use super::node_watch::NodeWatch;
+use super::node_watch::NodeWarningSettings;
 use super::settings::Settings;
 use super::users;
 use super::{ConfigError, k3s, tcp, timing};
@@ -39,9 +39,9 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         Some(ModeWord::Observe) => Mode::Observe,
         None => return Err(inputs.error("`mode` is missing: write mode = \"observe\" or mode = \"act\"")),
     };
-    let on_a_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
-    let shared_allowed = inputs.last_value(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
-    let users = on_a_node.then_some(users);
+    let on_systemd = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
+    let allows_shared_uid = inputs.last_value(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
+    let users = on_systemd.then_some(users);
 
     limits::check_table_counts(inputs)?;
     let mut personas = read_members(inputs, paths)?;
@@ -54,7 +54,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
     let mut subjects = subjects::from_inputs(inputs, paths, users, &personas)?;
     let mut posts = posts::from_inputs(inputs, users, &node, &mut personas, &mut subjects)?;
     if let Some(users) = users
-        && !shared_allowed
+        && !allows_shared_uid
     {
         users::check_separate_users(inputs, &subjects, users)?;
     }
@@ -81,7 +81,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         pod_namespaces: &pods[subject].namespaces,
     }));
     let runbooks =
-        zeta_bft_runbooks::settings::read_runbooks(&inputs.table(|file| Some(&file.runbooks)), &subjects, &guarded)?;
+        zeta_bft_runbooks::settings::read_runbooks(&inputs.subtable(|file| Some(&file.runbooks)), &subjects, &guarded)?;
 
     let mut settings = Settings {
         paths: paths.clone(),
@@ -106,18 +106,18 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         probes,
         runbooks,
         page,
-        node_watch: NodeWatch::from_inputs(inputs, paths)?,
+        node_watch: NodeWarningSettings::from_inputs(inputs, paths)?,
         diagnosis,
         status_page,
         posts,
         fleet: None,
         warden_metrics: inputs.last_value(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
-        isolation: on_a_node && !shared_allowed,
+        isolation: on_systemd && !allows_shared_uid,
     };
     check_unique_addresses(inputs, &settings)?;
     settings.fleet = super::fleet::from_inputs(inputs, &settings)?;
 
-    let drill = inputs.table(|file| Some(&file.policy.drill));
+    let drill = inputs.subtable(|file| Some(&file.policy.drill));
     if drill.get(|drill| &drill.enabled).is_some_and(|at| *at.value) {
         let lift_budgets = drill.get(|drill| &drill.lift_budgets).is_none_or(|at| *at.value);
         let lift_cool_downs = drill.get(|drill| &drill.lift_cool_downs).is_none_or(|at| *at.value);
@@ -134,28 +134,30 @@ fn command_limit(written: Option<Located<'_, ConfigDuration>>, default: Duration
     duration_in_range(written, default, Duration::from_millis(10)..=Duration::from_hours(1))
 }
 
+/// Reads `[page]`, and the top-level keys `page_digest` and `page_severities`.
 fn page_settings(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(parse_digest_time).transpose()?;
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
 
     // Without a destination, pages are still logged and counted.
     let Some(header) = inputs.get(|file| &file.page) else {
-        return Ok(PageSettings { severities, digest_time, ..PageSettings::default() });
+        return Ok(PageSettings { has_severities: severities, digest_time, ..PageSettings::default() });
     };
-    let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
-    let page = zeta_bft_paging::settings::from_table(&table, &header.place, severities)?;
+    let table = inputs.subtable(|file| Some(file.page.as_ref()?.get_ref()));
+    let page = zeta_bft_paging::settings::from_table(&table, &header.location, severities)?;
     Ok(PageSettings { digest_time, ..page })
 }
 
+/// Reads `[diagnosis]`. `None` if no file has that table.
 fn diagnosis_settings(
     inputs: &Inputs,
     personas: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<Option<DiagnosisSettings>, ConfigError> {
-    if !inputs.any(|file| file.diagnosis.is_some()) {
+    if !inputs.any_file(|file| file.diagnosis.is_some()) {
         return Ok(None);
     }
 
-    let table = inputs.table(|file| file.diagnosis.as_ref());
+    let table = inputs.subtable(|file| file.diagnosis.as_ref());
     let members: Vec<_> = personas.keys().cloned().collect();
     let keeps_tools = |name: &PersonaId| personas[name].cli().is_some_and(|cli| !runs_without_tools(cli));
     zeta_bft_diagnosis::settings::from_table(&table, &members, keeps_tools).map(Some)
@@ -172,7 +174,7 @@ fn required_name<T>(
     written: Option<Located<'_, String>>,
     make: impl Fn(&str) -> Result<T, NameError>,
 ) -> Result<T, ConfigError> {
-    let Some(Located { value, place }) = written else {
+    let Some(Located { value, location: place }) = written else {
         return Err(inputs.error(format!("`{option}` is missing: add {option} = \"NAME\" above the first [table]")));
     };
     make(value).map_err(|error| place.error(error.to_string()).into())
@@ -190,7 +192,7 @@ fn read_f_and_q(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>
     check_counts(u32::try_from(vendors.len()).unwrap_or(u32::MAX), f, q).map_err(|error| {
         use zeta_bft_core::protocol::roster::RosterError::BadThreshold;
         let at = if matches!(error, BadThreshold { .. }) { written_q.or(written_f) } else { written_f };
-        inputs.error_at(at.map(|at| at.place).as_ref(), error.to_string())
+        inputs.error_at(at.map(|at| at.location).as_ref(), error.to_string())
     })?;
     Ok((f, q))
 }
@@ -201,7 +203,7 @@ fn k3s_configs(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
 ) -> Result<BTreeMap<SubjectName, K3sConfig>, ConfigError> {
     let mut all = BTreeMap::new();
-    for (name, header) in inputs.map_keys(|file| &file.subjects) {
+    for (name, header) in inputs.keys_with_locations(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
         let keys = k3s::subject_keys(inputs, name);
         if policy.kind == SubjectKind::K3s {

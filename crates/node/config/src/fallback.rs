@@ -5,7 +5,7 @@
 //! * Files that lack some members of the roster are still valid, unless a valid copy has more members. On NixOS they
 //!   are valid even then, because an earlier generation has neither the units nor the users of a persona added since.
 //! * The copy stands in for all the files, never for just the invalid one. It is used only through
-//!   [`zeta_bft_host::paths::with_fallback`], and only if it is valid itself.
+//!   [`zeta_bft_host::paths::with_config_fallback`], and only if it is valid itself.
 //! * Under systemd, only root can write the copy. It is kept outside `/var/lib/zeta-bft`, which most units cannot see.
 //! * No repair runs while the copy is in use and the invalid files say `mode = "observe"`.
 
@@ -21,9 +21,9 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Paths, ServiceManager, has_fallback, last_valid_config};
+use zeta_bft_host::paths::{Paths, ServiceManager, has_config_fallback, last_valid_config_path};
 use zeta_bft_host::users::Users;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source::SourceFile;
 
 const SETTLE_TIME: std::time::Duration = std::time::Duration::from_millis(200);
@@ -39,25 +39,25 @@ struct SavedCopy {
 
 /// Why the configuration files are invalid. The message goes into pages, so it never quotes the files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidReason {
+pub enum InvalidConfigReason {
     #[error("{file}:{line} has an error")]
-    Line { file: String, line: usize },
+    ErrorInLine { file: String, line: usize },
     #[error("{file} has an error")]
-    File { file: String },
+    ErrorInFile { file: String },
     #[error("{file} cannot be used: {why}")]
     Unusable { file: String, why: String },
     #[error("{file} is not world-readable")]
-    Private { file: String },
+    NotWorldReadable { file: String },
     #[error("{file} does not match the roster")]
-    Roster { file: String },
+    RosterMismatch { file: String },
 }
 
-impl From<&ConfigError> for InvalidReason {
+impl From<&ConfigError> for InvalidConfigReason {
     fn from(error: &ConfigError) -> Self {
         let unusable = |path: &Path, why: String| Self::Unusable { file: path.display().to_string(), why };
         match error {
-            ConfigError::Written(complaint) => Self::Line { file: complaint.file.clone(), line: complaint.line },
-            ConfigError::Whole { file, .. } => Self::File { file: file.clone() },
+            ConfigError::Written(complaint) => Self::ErrorInLine { file: complaint.file.clone(), line: complaint.line },
+            ConfigError::Whole { file, .. } => Self::ErrorInFile { file: file.clone() },
             ConfigError::Unreadable { path, source } => unusable(path, source.to_string()),
             ConfigError::Insecure { path, why } => unusable(path, why.clone()),
         }
@@ -67,27 +67,27 @@ impl From<&ConfigError> for InvalidReason {
 /// The configuration in use while the files are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubstituteConfig {
-    Copy,
+    LastValid,
     /// The last valid configuration, with repairs turned off.
-    ObservingCopy,
+    LastValidWithoutRepairs,
     None,
 }
 
 /// Why the configuration files are invalid, and what is used in their place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigFault {
-    pub invalid: InvalidReason,
+    pub reason: InvalidConfigReason,
     pub substitute: SubstituteConfig,
 }
 
 impl ConfigFault {
     /// Tells the operator how to correct the files.
     pub fn next_step(&self) -> String {
-        match &self.invalid {
-            InvalidReason::Private { file } => {
+        match &self.reason {
+            InvalidConfigReason::NotWorldReadable { file } => {
                 format!("If it holds no secret, note its mode with `ls -ld`, then run `chmod a+rX {file}`.")
             }
-            InvalidReason::Roster { .. } => {
+            InvalidConfigReason::RosterMismatch { .. } => {
                 "Run `zeta-bft check-config`, then undo the edit or run `zeta-bft apply`.".into()
             }
             _ => "Run `zeta-bft check-config` and correct the file.".into(),
@@ -98,16 +98,16 @@ impl ConfigFault {
 impl fmt::Display for ConfigFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let consequence = match self.substitute {
-            SubstituteConfig::Copy => "the last valid configuration is in use",
-            SubstituteConfig::ObservingCopy => {
+            SubstituteConfig::LastValid => "the last valid configuration is in use",
+            SubstituteConfig::LastValidWithoutRepairs => {
                 "the last valid configuration is in use, without repairs because the files say mode = \"observe\""
             }
-            SubstituteConfig::None if matches!(self.invalid, InvalidReason::Roster { .. }) => {
+            SubstituteConfig::None if matches!(self.reason, InvalidConfigReason::RosterMismatch { .. }) => {
                 "there is no valid copy, so agents cannot start and repairs stop"
             }
             SubstituteConfig::None => "there is no valid copy, so daemons cannot restart and pages may fail",
         };
-        write!(f, "{}; {consequence}", self.invalid)
+        write!(f, "{}; {consequence}", self.reason)
     }
 }
 
@@ -120,32 +120,35 @@ pub fn find_fault(paths: &Paths) -> Option<ConfigFault> {
 
     let copy = read_copy(paths);
     let invalid = check_files(paths, &read_sources(paths), copy.as_deref()).err()?;
-    let substitute = match copy.filter(|copy| validate_sources(paths, copy).is_ok()) {
-        Some(copy) if files_ask_for_observe(paths, &copy) => SubstituteConfig::ObservingCopy,
-        Some(_) => SubstituteConfig::Copy,
+    let substitute = match copy.filter(|copy| validate_and_count_absent_voters(paths, copy).is_ok()) {
+        Some(copy) if files_ask_for_observe(paths, &copy) => SubstituteConfig::LastValidWithoutRepairs,
+        Some(_) => SubstituteConfig::LastValid,
         // The only problem found is a file that is not world-readable, and there is no valid saved copy to use instead.
         // Report no fault, because the daemons may still be able to read the file through a group.
-        None if matches!(invalid, InvalidReason::Private { .. }) => return None,
+        None if matches!(invalid, InvalidConfigReason::NotWorldReadable { .. }) => return None,
         None => SubstituteConfig::None,
     };
-    Some(ConfigFault { invalid, substitute })
+    Some(ConfigFault { reason: invalid, substitute })
 }
 
 /// Whether the configuration files are invalid but say `mode = "observe"`. The last valid configuration is then used
 /// with repairs turned off.
 pub fn forbids_repairs(paths: &Paths) -> bool {
-    find_fault(paths).is_some_and(|fault| fault.substitute == SubstituteConfig::ObservingCopy)
+    find_fault(paths).is_some_and(|fault| fault.substitute == SubstituteConfig::LastValidWithoutRepairs)
 }
 
 /// The configuration files as written. If they are invalid and `paths` allows a fallback, the last valid copy instead.
 pub fn sources_in_force(paths: &Paths) -> Result<Vec<SourceFile>, ConfigError> {
     let written = read_sources(paths);
-    if !has_fallback(paths) || !paths.roster().exists() {
+    if !has_config_fallback(paths) || !paths.roster().exists() {
         return written;
     }
 
     match read_copy(paths) {
-        Some(copy) if check_files(paths, &written, Some(&copy)).is_err() && validate_sources(paths, &copy).is_ok() => {
+        Some(copy)
+            if check_files(paths, &written, Some(&copy)).is_err()
+                && validate_and_count_absent_voters(paths, &copy).is_ok() =>
+        {
             Ok(copy)
         }
         _ => written,
@@ -171,13 +174,13 @@ pub fn is_copy_outdated(paths: &Paths) -> bool {
 
 /// Saves the configuration files as the last valid copy, if they are valid and have changed. On an error, the previous
 /// copy is kept.
-pub fn save(paths: &Paths) -> io::Result<()> {
+pub fn save_last_valid_copy(paths: &Paths) -> io::Result<()> {
     let Some(written) = unsaved_sources(paths) else { return Ok(()) };
     save_sources(paths, written)
 }
 
-/// As [`save`], but only if the files are unchanged after [`SETTLE_TIME`]. This avoids saving a half-written file that
-/// happens to be valid.
+/// Saves the configuration files as the last valid copy, if they are valid, have changed, and then stay the same for
+/// [`SETTLE_TIME`]. The wait avoids saving a half-written file that happens to be valid.
 pub fn save_when_settled(paths: &Paths) -> io::Result<()> {
     let Some(written) = unsaved_sources(paths) else { return Ok(()) };
     std::thread::sleep(SETTLE_TIME);
@@ -185,31 +188,32 @@ pub fn save_when_settled(paths: &Paths) -> io::Result<()> {
     if is_unchanged { save_sources(paths, written) } else { Ok(()) }
 }
 
+/// Writes the configuration files `written` as the last valid copy, with paths relative to the configuration directory.
 fn save_sources(paths: &Paths, written: Vec<SourceFile>) -> io::Result<()> {
     let relative = |name: &str| Path::new(name).strip_prefix(paths.config()).unwrap_or(name.as_ref()).to_owned();
     let files = written.into_iter().map(|source| (relative(&source.name), source.text)).collect();
     let bytes = serde_json::to_vec(&SavedCopy { version: VERSION, files })?;
 
     let mode = if ServiceManager::for_paths(paths) == ServiceManager::Up { 0o600 } else { 0o644 };
-    write_atomically(&last_valid_config(paths), &bytes, mode)
+    write_atomically(&last_valid_config_path(paths), &bytes, mode)
 }
 
 /// Replaces a file atomically. Unlike [`files::replace`], it ignores the umask and is safe with concurrent writers.
 pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let new = file.with_extension(std::process::id().to_string());
+    let temporary = file.with_extension(std::process::id().to_string());
     let replace = || {
         if bytes.len() as u64 > MAX_BYTES {
             return Err(io::Error::other(format!("the configuration is larger than {MAX_BYTES} bytes")));
         }
-        let mut open = files::create_fresh(&new, mode)?;
+        let mut open = files::create_fresh(&temporary, mode)?;
         open.set_permissions(Permissions::from_mode(mode))?;
         open.write_all(bytes)?;
         open.sync_all()?;
-        fs::rename(&new, file)?;
+        fs::rename(&temporary, file)?;
         files::sync_parent(file)
     };
     replace().map_err(|error| {
-        let _ = files::remove(&new);
+        let _ = files::remove(&temporary);
         io::Error::new(error.kind(), format!("cannot write {}: {error}", file.display()))
     })
 }
@@ -217,7 +221,7 @@ pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> 
 /// Reads the saved copy of the last valid configuration. `None` if it is missing, damaged or of another version, or if
 /// under systemd anyone but root can write it.
 fn read_copy(paths: &Paths) -> Option<Vec<SourceFile>> {
-    let file = last_valid_config(paths);
+    let file = last_valid_config_path(paths);
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         check_owned_by_root(file.parent()?).ok()?;
         check_owned_by_root(&file).ok()?;
@@ -240,30 +244,33 @@ fn check_files(
     paths: &Paths,
     written: &Result<Vec<SourceFile>, ConfigError>,
     copy: Option<&[SourceFile]>,
-) -> Result<(), InvalidReason> {
+) -> Result<(), InvalidConfigReason> {
     let written = written.as_ref()?;
     if copy == Some(written) { check_world_readable(paths, written) } else { check_edit(paths, written, copy) }
 }
 
-/// Validates configuration files that differ from the saved copy.
-fn check_edit(paths: &Paths, written: &[SourceFile], copy: Option<&[SourceFile]>) -> Result<(), InvalidReason> {
+/// Validates configuration files that differ from the saved copy. Outside NixOS, they are also invalid if they lack
+/// more of the roster's members than the copy does.
+fn check_edit(paths: &Paths, written: &[SourceFile], copy: Option<&[SourceFile]>) -> Result<(), InvalidConfigReason> {
     check_world_readable(paths, written)?;
-    let absent = validate_sources(paths, written)?;
+    let absent = validate_and_count_absent_voters(paths, written)?;
 
-    let has_more_voters = |copy| validate_sources(paths, copy).is_ok_and(|absent_in_copy| absent_in_copy < absent);
-    if absent > 0 && !platform().is_nixos() && copy.is_some_and(has_more_voters) {
+    let has_more_voters =
+        |copy| validate_and_count_absent_voters(paths, copy).is_ok_and(|absent_in_copy| absent_in_copy < absent);
+    if absent > 0 && !current_platform().is_nixos() && copy.is_some_and(has_more_voters) {
         return Err(roster_mismatch(paths));
     }
     Ok(())
 }
 
-fn roster_mismatch(paths: &Paths) -> InvalidReason {
-    InvalidReason::Roster { file: paths.node_toml().display().to_string() }
+fn roster_mismatch(paths: &Paths) -> InvalidConfigReason {
+    InvalidConfigReason::RosterMismatch { file: paths.node_toml().display().to_string() }
 }
 
 /// Checks that the committee can run on `sources`, and returns the number of absent voters.
-fn validate_sources(paths: &Paths, sources: &[SourceFile]) -> Result<usize, InvalidReason> {
-    let settings = check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| InvalidReason::from(&error))?;
+fn validate_and_count_absent_voters(paths: &Paths, sources: &[SourceFile]) -> Result<usize, InvalidConfigReason> {
+    let settings =
+        check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| InvalidConfigReason::from(&error))?;
     // Ignore a damaged roster, because it does not make the configuration invalid.
     let Ok(signed) = roster::load(&paths.roster(), &Proto) else { return Ok(0) };
     roster::absent_voters(&signed, &settings).map(|absent| absent.len()).map_err(|_| roster_mismatch(paths))
@@ -271,13 +278,13 @@ fn validate_sources(paths: &Paths, sources: &[SourceFile]) -> Result<usize, Inva
 
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
 /// and would fall back to the saved copy, so their configuration would differ from root's.
-fn check_world_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), InvalidReason> {
+fn check_world_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), InvalidConfigReason> {
     if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Ok(());
     }
     let mut files = sources.iter().map(|source| PathBuf::from(&source.name)).chain([paths.conf_d()]);
     match files.find_map(|file| find_private_path(&file)) {
-        Some(private) => Err(InvalidReason::Private { file: private.display().to_string() }),
+        Some(private) => Err(InvalidConfigReason::NotWorldReadable { file: private.display().to_string() }),
         None => Ok(()),
     }
 }
@@ -308,6 +315,7 @@ fn files_ask_for_observe(paths: &Paths, copy: &[SourceFile]) -> bool {
         if let Some(edited) = current
             && current != saved
         {
+            // The edited file may be invalid TOML, so look at its lines. Any line that asks for observe mode wins.
             return edited.lines().filter_map(line_asks_for_observe).max();
         }
 

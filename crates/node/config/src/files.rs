@@ -23,6 +23,7 @@ pub fn read_argument(path: &Path) -> Result<SourceFile, ConfigError> {
 fn decode_utf8(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<SourceFile, ConfigError> {
     let bytes = bytes.map_err(|source| ConfigError::Unreadable { path: path.into(), source })?;
     let name = path.display().to_string();
+    // UTF-16 starts with its byte order mark, or else has a zero in every other byte.
     let is_utf16 = matches!(
         bytes[..],
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]

@@ -13,11 +13,11 @@ pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option
         cluster: settings.cluster.clone(),
         name: settings.node.clone(),
         k3s: settings.k3s.iter().map(|(name, k3s)| (name.clone(), group(k3s.role))).collect(),
-        posts: settings.posts.as_ref().map_or(0, |posts| posts.plan.count),
+        post_count: settings.posts.as_ref().map_or(0, |posts| posts.plan.post_count),
         has_persona_named_fleet: settings.personas.keys().any(|persona| persona.as_str() == "fleet"),
         warden_metrics: settings.warden_metrics,
     };
-    check(&inputs.table(|file| Some(file.fleet.as_ref()?.get_ref())), &header.place, node).map(Some)
+    check(&inputs.subtable(|file| Some(file.fleet.as_ref()?.get_ref())), &header.location, node).map(Some)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use zeta_bft_settings::merged::{Located, MergedTable};
 /// Selects the k3s-only keys of `[subjects.NAME]` from every file.
 pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> MergedTable<K3sKeys<'a>> {
     macro_rules! select {
-        ($($key:ident),*) => { inputs.table(|file| file.subjects.get(name).map(|table| K3sKeys { $($key: &table.$key),* })) };
+        ($($key:ident),*) => { inputs.subtable(|file| file.subjects.get(name).map(|table| K3sKeys { $($key: &table.$key),* })) };
     }
     select! {
         role, data_dir, api, ca, credential, node_name, kubelet, kube_proxy, mounts, others, grace, failed_looks, window,
@@ -21,6 +21,7 @@ pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> MergedTable<K3
     }
 }
 
+/// Reads, for each of the k3s `subjects`, the keys that say what is reported about its pods.
 pub(super) fn pod_settings<'a>(
     inputs: &Inputs,
     subjects: impl Iterator<Item = &'a SubjectName>,
@@ -34,7 +35,8 @@ pub(super) fn pod_settings<'a>(
 
 /// The validated `data_dir` of the subject `name`, or `None` if the key is not set.
 pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, ConfigError> {
-    let Some(Located { value, place }) = inputs.last_value(|file| file.subjects.get(name)?.data_dir.as_ref()) else {
+    let Some(Located { value, location: place }) = inputs.last_value(|file| file.subjects.get(name)?.data_dir.as_ref())
+    else {
         return Ok(None);
     };
     never::check_normalised(value).map_err(|error| place.error(error.to_string()))?;

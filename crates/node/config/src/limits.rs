@@ -18,7 +18,7 @@ pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
         // The output format is known only if the command runs the CLI directly. A script may select any format.
         let is_direct = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
         let is_plain = is_direct && !preset::adapter(cli).selects_json(&persona.command);
-        notes.extend(note_for_cli(id.as_str(), limits, cli, is_plain));
+        notes.extend(ineffective_limit_note(id.as_str(), limits, cli, is_plain));
     }
 
     let Some(plan) = plan else { return notes };
@@ -27,23 +27,30 @@ pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
         notes.extend(notes_for_placements(&guest.name, guest.limits, guest.placements.iter()));
     }
     for (line, limits) in &plan.line_limits {
-        notes.extend(notes_for_placements(line, *limits, placements().filter(|place| place.model_line == *line)));
+        notes.extend(notes_for_placements(
+            line,
+            *limits,
+            placements().filter(|placement| placement.model_line == *line),
+        ));
     }
     notes
 }
 
+/// A note for each CLI in `placements` that does not report what one of `limits` counts. `name` is the persona or
+/// vendor that has these limits.
 fn notes_for_placements<'a>(
     name: &str,
     limits: DailyLimits,
-    places: impl Iterator<Item = &'a Placement>,
+    placements: impl Iterator<Item = &'a Placement>,
 ) -> BTreeSet<String> {
-    let clis = places.filter_map(|place| Harness::from_name(&place.harness));
-    clis.filter_map(|cli| note_for_cli(name, limits, cli, false)).collect()
+    let clis = placements.filter_map(|placement| Harness::from_name(&placement.harness));
+    let is_plain = false;
+    clis.filter_map(|cli| ineffective_limit_note(name, limits, cli, is_plain)).collect()
 }
 
 /// A note if `cli` does not report what one of `limits` counts. `is_plain` says that it is run with plain text output.
-fn note_for_cli(name: &str, limits: DailyLimits, cli: Harness, is_plain: bool) -> Option<String> {
-    let reports = preset::adapter(cli).reports;
+fn ineffective_limit_note(name: &str, limits: DailyLimits, cli: Harness, is_plain: bool) -> Option<String> {
+    let reports = preset::adapter(cli).usage_reporting;
     let cli = cli.name();
 
     if is_plain || reports.tokens.is_none() {

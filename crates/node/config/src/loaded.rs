@@ -51,9 +51,9 @@ impl fmt::Display for Daemon {
     }
 }
 
-/// The content of `loaded.json`.
+/// The content of `loaded.json`: a daemon's pid, and what identifies the configuration and the build it started with.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct LoadedConfig {
+pub struct LoadedConfigStamp {
     pub pid: u32,
     digest: String,
     personas: BTreeSet<String>,
@@ -63,7 +63,7 @@ pub struct LoadedConfig {
     wrapper: Option<String>,
 }
 
-impl LoadedConfig {
+impl LoadedConfigStamp {
     /// Whether another build of zeta-bft was installed after the daemon started.
     pub fn is_old_version(&self, paths: &Paths) -> bool {
         let Some(running) = &self.program else { return true };
@@ -102,7 +102,7 @@ impl ConfigSnapshot {
     }
 
     /// Whether the daemon that wrote `loaded` must restart to use this snapshot's configuration.
-    pub fn requires_restart(&self, loaded: &LoadedConfig, daemon: &Daemon, paths: &Paths) -> bool {
+    pub fn requires_restart(&self, loaded: &LoadedConfigStamp, daemon: &Daemon, paths: &Paths) -> bool {
         if let (Daemon::Wrapper(persona), Some(digest)) = (daemon, &loaded.wrapper)
             && !loaded.is_old_version(paths)
         {
@@ -125,7 +125,7 @@ impl ConfigSnapshot {
     /// Hashes what `daemon` reads only at its start: its part of the files and, if it uses one, the roster.
     fn digest_for(&self, daemon: &Daemon) -> String {
         let has_posts = self.files.iter().any(|file| file.contains_key("posts"));
-        let parts = self.files.iter().map(|file| part_read_by(daemon, file, has_posts));
+        let parts = self.files.iter().map(|file| keys_read_at_start(daemon, file, has_posts));
         let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
         let uses_roster = !matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_));
         let roster = uses_roster.then_some(self.roster.0);
@@ -135,7 +135,7 @@ impl ConfigSnapshot {
 
 /// Returns the part of `file` that `daemon` reads only at its start, so that changes to other keys do not restart the
 /// daemon. The warden reads `[page]` again before each page, and once a minute.
-fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
+fn keys_read_at_start(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     match daemon {
         Daemon::Wrapper(persona) => return released_digest::part_read_by_wrapper(persona, file, has_posts),
@@ -158,32 +158,33 @@ fn runtime_directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
     })
 }
 
-fn loaded_file(paths: &Paths, daemon: &Daemon) -> PolledFile<LoadedConfig> {
+fn loaded_file(paths: &Paths, daemon: &Daemon) -> PolledFile<LoadedConfigStamp> {
     PolledFile::new(runtime_directory(paths, daemon).join("loaded.json"), MAX_BYTES)
 }
 
 /// Writes `loaded.json`, which tells `zeta-bft apply` which settings this daemon started with. Errors are ignored,
 /// because they cost only one needless restart at the next `apply`.
-pub fn publish(paths: &Paths, daemon: &Daemon) {
+pub fn publish_stamp(paths: &Paths, daemon: &Daemon) {
     write_loaded_file(paths, daemon, None);
 }
 
-/// As [`publish`], for a wrapper that has loaded `settings`.
-pub fn publish_wrapper(paths: &Paths, persona: &PersonaId, settings: &WrapperSettings) {
+/// As [`publish_stamp`], for a wrapper that has loaded `settings`.
+pub fn publish_wrapper_stamp(paths: &Paths, persona: &PersonaId, settings: &WrapperSettings) {
     write_loaded_file(paths, &Daemon::Wrapper(persona.clone()), Some(settings.digest()));
 }
 
-fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
+/// Writes this process's `loaded.json`, with the digest of the configuration that is in force. Errors are ignored.
+fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper_digest: Option<String>) {
     let try_write = || -> io::Result<()> {
         let roster = roster::read_envelope(&paths.roster()).map_err(io::Error::other)?.digest();
         let snapshot =
             ConfigSnapshot::without_wrappers(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
-        let loaded = LoadedConfig {
+        let loaded = LoadedConfigStamp {
             pid: std::process::id(),
             digest: snapshot.digest_for(daemon),
             personas: snapshot.persona_names(),
             program: ProgramBuild::running(),
-            wrapper,
+            wrapper: wrapper_digest,
         };
 
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(runtime_directory(paths, daemon))?;
@@ -197,19 +198,20 @@ fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
 
 /// Reads `loaded.json`, in which the daemon recorded the settings that it started with. A persona can forge its
 /// wrapper's file, but that only affects whether that wrapper counts as outdated.
-pub fn read(paths: &Paths, daemon: &Daemon) -> Option<LoadedConfig> {
+pub fn read_stamp(paths: &Paths, daemon: &Daemon) -> Option<LoadedConfigStamp> {
     loaded_file(paths, daemon).read().ok()
 }
 
 /// The daemons that run now, each with its `loaded.json`.
-pub(crate) fn running_daemons(node: &SurveyedNode) -> Vec<(Daemon, LoadedConfig)> {
+pub(crate) fn running_daemons(node: &SurveyedNode) -> Vec<(Daemon, LoadedConfigStamp)> {
     let with_file = |daemon: Daemon| {
-        let loaded = read(&node.paths, &daemon)?;
-        is_running(loaded.pid).then_some((daemon, loaded))
+        let loaded = read_stamp(&node.paths, &daemon)?;
+        is_zeta_bft_process(loaded.pid).then_some((daemon, loaded))
     };
     possible_daemons(node).into_iter().filter_map(with_file).collect()
 }
 
+/// The daemons that may run on this node and write a `loaded.json`, whether or not they run now.
 fn possible_daemons(node: &SurveyedNode) -> Vec<Daemon> {
     let mut daemons = vec![Daemon::Warden, Daemon::Fleet];
     for subject in node.policy.subjects.values() {
@@ -223,6 +225,6 @@ fn possible_daemons(node: &SurveyedNode) -> Vec<Daemon> {
 }
 
 /// Whether `pid` is a zeta-bft process. A daemon's `loaded.json` can outlive it, and its pid can then be reused.
-fn is_running(pid: u32) -> bool {
+fn is_zeta_bft_process(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with("zeta-bft"))
 }

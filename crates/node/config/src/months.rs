@@ -15,7 +15,7 @@ const MAX_CANDIDATES: usize = 64;
 pub fn warnings(source: &SourceFile) -> Vec<SourceError> {
     let Ok(table) = DeTable::parse(&source.text) else { return Vec::new() };
     let mut candidates = Vec::new();
-    table.get_ref().values().for_each(|value| find_candidates(value, &mut candidates));
+    table.get_ref().values().for_each(|value| collect_month_durations(value, &mut candidates));
     candidates.sort_by_key(|(span, _)| span.start);
 
     let shared = Arc::new(source.clone());
@@ -28,17 +28,17 @@ pub fn warnings(source: &SourceFile) -> Vec<SourceError> {
 }
 
 /// Adds to `found` each string in `value` that reads as a duration in months, with its spelling in minutes.
-fn find_candidates(value: &Spanned<DeValue<'_>>, found: &mut Vec<(Range<usize>, String)>) {
+fn collect_month_durations(value: &Spanned<DeValue<'_>>, found: &mut Vec<(Range<usize>, String)>) {
     match value.get_ref() {
         DeValue::String(text) => found.extend(with_minutes_for_months(text).map(|corrected| (value.span(), corrected))),
-        DeValue::Array(items) => items.iter().for_each(|item| find_candidates(item, found)),
-        DeValue::Table(table) => table.values().for_each(|item| find_candidates(item, found)),
+        DeValue::Array(items) => items.iter().for_each(|item| collect_month_durations(item, found)),
+        DeValue::Table(table) => table.values().for_each(|item| collect_month_durations(item, found)),
         _ => {}
     }
 }
 
 /// Whether the value at `span` is plain text, like the `512M` among a command's arguments. Only the parser knows the
-/// type of a key.
+/// type of a key, so this puts a word in the value's place and tests whether the file still parses.
 fn takes_any_text(source: &SourceFile, span: &Range<usize>) -> bool {
     let mut changed = source.clone();
     changed.text.replace_range(span.clone(), "\"text\"");

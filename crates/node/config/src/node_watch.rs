@@ -6,14 +6,15 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// The settings of the warnings about disks and about units that are not subjects.
 #[derive(Clone, Debug, Default)]
-pub struct NodeWatch {
+pub struct NodeWarningSettings {
     /// Whether these warnings are on. They need `page_severities`, because otherwise a warning would wake someone.
     /// They are off under `up`, which is not responsible for the machine.
     pub is_on: bool,
-    ignored: Vec<String>,
+    ignored_patterns: Vec<String>,
 }
 
-impl NodeWatch {
+impl NodeWarningSettings {
+    /// Reads `ignored_units`, and decides whether the warnings are on. The pattern `*` turns them off.
     pub(crate) fn from_inputs(inputs: &Inputs, paths: &Paths) -> Result<Self, ConfigError> {
         let mut ignored = Vec::new();
         if let Some(written) = inputs.get(|file| &file.ignored_units) {
@@ -22,7 +23,7 @@ impl NodeWatch {
                     "invalid pattern {text:?}: write the name of a service, mount or socket unit, in which `*` stands for any \
                      text, such as \"certbot.service\", \"backup-*\" or \"mnt-data.mount\""
                 );
-                ignored.push(complete_pattern(text).ok_or_else(|| written.place.error(complaint))?);
+                ignored.push(complete_pattern(text).ok_or_else(|| written.location.error(complaint))?);
             }
         }
 
@@ -30,12 +31,12 @@ impl NodeWatch {
         let ignores_all = ignored.iter().any(|pattern| pattern == "*");
         Ok(Self {
             is_on: has_severities && !ignores_all && ServiceManager::for_paths(paths) == ServiceManager::Systemd,
-            ignored,
+            ignored_patterns: ignored,
         })
     }
 
-    pub fn ignores(&self, unit: &str) -> bool {
-        self.ignored.iter().any(|pattern| matches_pattern(pattern, unit))
+    pub fn ignores_unit(&self, unit: &str) -> bool {
+        self.ignored_patterns.iter().any(|pattern| matches_pattern(pattern, unit))
     }
 }
 
@@ -44,7 +45,7 @@ pub fn mount_unit_name(path: &str) -> String {
     let escape = |(index, byte): (usize, u8)| match byte {
         b'/' => "-".to_owned(),
         b'.' if index > 0 => ".".to_owned(),
-        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b':' | b'_' => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
     };
 
@@ -70,5 +71,6 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
 
     let Some(between) = name.strip_prefix(start).and_then(|name| name.strip_suffix(end)) else { return false };
+    // The parts between the stars must occur in that order.
     middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }

@@ -1,12 +1,12 @@
 //! Reports the daemons that have not restarted since zeta-bft was upgraded.
 
-use crate::loaded::{Daemon, LoadedConfig};
-use zeta_bft_settings::platform::platform;
+use crate::loaded::{Daemon, LoadedConfigStamp};
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_status::rollout;
 
 /// One notice that lists the `running` daemons that are still on the previous version, if there are any.
-pub(crate) fn problems(node: &SurveyedNode, running: &[(Daemon, LoadedConfig)]) -> Vec<Problem> {
+pub(crate) fn problems(node: &SurveyedNode, running: &[(Daemon, LoadedConfigStamp)]) -> Vec<Problem> {
     let old = running.iter().filter(|(_, loaded)| loaded.is_old_version(&node.paths));
     let old: Vec<_> = old.map(|(daemon, _)| daemon.to_string()).collect();
     if old.is_empty() {
@@ -14,7 +14,7 @@ pub(crate) fn problems(node: &SurveyedNode, running: &[(Daemon, LoadedConfig)]) 
     }
 
     let text = format!("the previous version of zeta-bft still runs in {}", old.join(", "));
-    let next_step = if platform().is_nixos() && node.paths.dir().is_none() {
+    let next_step = if current_platform().is_nixos() && node.paths.dir().is_none() {
         rollout::next_step()
     } else {
         "Run `zeta-bft apply`. It waits for running ticks.".to_owned()

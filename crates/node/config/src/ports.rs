@@ -66,7 +66,7 @@ pub fn offsets_toml(offsets: &PortOffsets) -> io::Result<String> {
 pub fn read_metrics_address(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
     const MAX_BYTES: u64 = 128;
 
-    let file = files::open_plain(&paths.metrics_address(daemon)).ok()?;
+    let file = files::open_no_follow(&paths.metrics_address(daemon)).ok()?;
     let bytes = files::read_limited(file, MAX_BYTES).ok()?;
     String::from_utf8(bytes).ok()?.trim().parse().ok()
 }

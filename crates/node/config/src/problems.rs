@@ -1,6 +1,6 @@
 //! The sources of the warden's problem list that need the configuration, k3s or the guard posts.
 
-use crate::fallback::{self, InvalidReason, SubstituteConfig};
+use crate::fallback::{self, InvalidConfigReason, SubstituteConfig};
 use crate::program::ProgramBuild;
 use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
@@ -23,7 +23,7 @@ pub fn problem_sources(settings: &Settings) -> Vec<fn(&SurveyedNode) -> Vec<Prob
         crate::certificates::expiry_problems,
         k3s_collector_problems,
     ];
-    if settings.needs_checks() {
+    if settings.needs_checks_service() {
         sources.push(collectors::evidence_service_problems);
     }
     sources
@@ -48,18 +48,18 @@ fn k3s_collector_problems(node: &SurveyedNode) -> Vec<Problem> {
 
     let k3s_subjects = node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
     let report = |name: &SubjectName| CollectedFile::new(node.paths.lookout(name), name.clone());
-    let unseen = k3s_subjects.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
-    unseen.map(|(name, _)| collectors::k3s_collector_problem(name)).collect()
+    let rejected = k3s_subjects.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
+    rejected.map(|(name, _)| collectors::k3s_collector_problem(name)).collect()
 }
 
 /// The problems of the configuration and of the installed program. After a check that found none, the files are not
 /// read again until one of them changes.
 fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
-    static IN_ORDER: Mutex<Option<(ConfigStamp, Option<ProgramBuild>)>> = Mutex::new(None);
-    let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
+    static LAST_WITHOUT_PROBLEM: Mutex<Option<(ConfigStamp, Option<ProgramBuild>)>> = Mutex::new(None);
+    let mut last_without_problem = LAST_WITHOUT_PROBLEM.lock().unwrap_or_else(PoisonError::into_inner);
 
-    let installed = Some((ConfigStamp::take(&node.paths), ProgramBuild::installed(&node.paths)));
-    if *in_order == installed {
+    let installed = Some((ConfigStamp::capture(&node.paths), ProgramBuild::installed(&node.paths)));
+    if *last_without_problem == installed {
         return Vec::new();
     }
 
@@ -68,10 +68,10 @@ fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
     let old_version = crate::old_version::problems(node, &running);
     let edit = if fault.is_none() { unapplied::unapplied_edit_problem(node, &running) } else { None };
     let has_no_problem = fault.is_none() && edit.is_none() && old_version.is_empty();
-    *in_order = if has_no_problem { installed } else { None };
+    *last_without_problem = if has_no_problem { installed } else { None };
 
-    let overdue =
-        edit.and_then(|edit| unapplied::overdue_problem(edit, &node.paths, zeta_bft_host::clock::since_unix_epoch()));
+    let overdue = edit
+        .and_then(|edit| unapplied::problem_if_overdue(edit, &node.paths, zeta_bft_host::clock::since_unix_epoch()));
     fault.into_iter().chain(overdue).chain(old_version).collect()
 }
 
@@ -81,7 +81,7 @@ pub fn invalid_config_problem(paths: &Paths) -> Option<Problem> {
     let fault = fallback::find_fault(paths)?;
     let severity = if fault.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
     let problem = Problem::new(ProblemKind::Configuration, severity, fault.to_string(), fault.next_step());
-    let awaits_apply = matches!(fault.invalid, InvalidReason::Roster { .. });
+    let awaits_apply = matches!(fault.reason, InvalidConfigReason::RosterMismatch { .. });
     let key = awaits_apply.then(|| AWAITS_APPLY.to_owned());
     Some(Problem { key, ..problem })
 }

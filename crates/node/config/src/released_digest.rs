@@ -5,16 +5,17 @@
 use toml::{Table, Value};
 use zeta_bft_core::protocol::types::PersonaId;
 
-/// The part of a configuration file that the wrapper of `persona` reads.
+/// The part of a configuration file that the wrapper of `persona` reads: its own table, the wrappers' metrics address
+/// and, with `has_posts`, the tables that the guard posts use. The result is only hashed, never parsed.
 pub(crate) fn part_read_by_wrapper(persona: &PersonaId, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     part.retain(|key, _| has_posts && matches!(key, "personas" | "posts" | "model_lines"));
 
-    let own = file.get("personas").and_then(|all| all.get(persona.as_str())?.as_table().cloned());
-    if let Some(mut own) = own {
-        own.retain(|key, _| !matches!(key, "budget" | "agent_metrics"));
-        if !own.is_empty() {
-            part.insert("own".to_owned(), Value::Table(own));
+    let persona_table = file.get("personas").and_then(|all| all.get(persona.as_str())?.as_table().cloned());
+    if let Some(mut persona_table) = persona_table {
+        persona_table.retain(|key, _| !matches!(key, "budget" | "agent_metrics"));
+        if !persona_table.is_empty() {
+            part.insert("own".to_owned(), Value::Table(persona_table));
         }
     }
 

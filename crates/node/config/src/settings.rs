@@ -1,6 +1,6 @@
 //! The validated configuration. The rest of the program uses only this form.
 
-use super::node_watch::NodeWatch;
+use super::node_watch::NodeWarningSettings;
 use super::probe::Probe;
 use super::status_page::StatusPageSettings;
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use zeta_bft_runbooks::settings::RunbookSettings;
 
 pub use zeta_bft_backend::page::CommandSettings;
 
+/// A node's whole configuration, merged from its files and validated.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub paths: Paths,
@@ -49,7 +50,7 @@ pub struct Settings {
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,
     pub page: PageSettings,
-    pub node_watch: NodeWatch,
+    pub node_watch: NodeWarningSettings,
     /// `None` if the configuration has no `[diagnosis]` table.
     pub diagnosis: Option<DiagnosisSettings>,
     pub status_page: StatusPageSettings,
@@ -66,12 +67,12 @@ pub struct Settings {
 
 impl Settings {
     /// Whether the configuration has work for `zeta-bft-checks.service`.
-    pub fn needs_checks(&self) -> bool {
+    pub fn needs_checks_service(&self) -> bool {
         self.diagnosis.is_some() || self.runbooks.iter().any(zeta_bft_runbooks::collector::has_work_for)
     }
 
     /// The directories in which a subject's repair steps may move or copy files aside.
-    pub fn grounds(&self, subject: &SubjectName) -> AllowedDirectories<'_> {
+    pub fn allowed_directories(&self, subject: &SubjectName) -> AllowedDirectories<'_> {
         let data = self.k3s.get(subject).map_or(Path::new(K3sSettings::DATA), K3sConfig::data);
         AllowedDirectories { state: self.paths.state(), k3s: data }
     }

@@ -52,7 +52,7 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<StatusPageSettings, ConfigE
     let Some(list) = inputs.last_list(|file| file.metrics.status_hosts.as_ref()) else { return Ok(settings) };
     for host in list.items.iter().map(|host| list.locate(host)) {
         let canonical = canonical_host(host.value).ok_or_else(|| {
-            host.place.error("write a host name or IP address without scheme, port or wildcard, like \"node-1.lan\"")
+            host.location.error("write a host name or IP address without scheme, port or wildcard, like \"node-1.lan\"")
         })?;
         settings.hosts.insert(canonical);
     }

@@ -19,11 +19,11 @@ pub(super) fn from_inputs(
     let mut agents = BTreeMap::new();
     let mut taken: BTreeMap<SocketAddr, PersonaId> = BTreeMap::new();
 
-    for (name, header) in inputs.map_keys(|file| &file.tcp) {
+    for (name, header) in inputs.keys_with_locations(|file| &file.tcp) {
         let Some(persona) = personas.keys().find(|persona| persona.as_str() == name).cloned() else {
-            return header.refuse_with(format!("unknown persona `{name}`"), unknown_word_hint(name, &known));
+            return header.refuse_with_remark(format!("unknown persona `{name}`"), unknown_word_hint(name, &known));
         };
-        let table = inputs.table(|file| file.tcp.get(name));
+        let table = inputs.subtable(|file| file.tcp.get(name));
         let Some(listen) = table.get(|agent| &agent.listen) else {
             return header.refuse(format!("[tcp.{name}] has no `listen`"));
         };
@@ -37,7 +37,7 @@ pub(super) fn from_inputs(
             }
         }
         let address = match address {
-            Some(Located { value, place }) if value.ip().is_unspecified() => {
+            Some(Located { value, location: place }) if value.ip().is_unspecified() => {
                 return place
                     .refuse(format!("{value} is a wildcard address: use one that other agents can connect to"));
             }

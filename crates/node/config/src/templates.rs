@@ -17,15 +17,15 @@ pub fn default_up_toml(vendor_clis: bool) -> String {
     up_toml(|_| vendor_clis)
 }
 
-/// Like [`default_up_toml`], but a persona runs its vendor's CLI only if `wanted` returns true for that CLI's name.
-pub fn up_toml(wanted: impl Fn(&str) -> bool) -> String {
+/// Like [`default_up_toml`], but a persona runs its vendor's CLI only if `uses_cli` is true for that CLI's name.
+pub fn up_toml(uses_cli: impl Fn(&str) -> bool) -> String {
     let mut text = String::from(
         "# Written by `zeta-bft up`. After editing it, run `zeta-bft apply`.\n\n\
          cluster = \"local\"\nnode = \"local\"\n# act: make repairs. observe: only record them.\n\
          mode = \"act\"\n# f: faulty vendors to tolerate. q: vendors that must agree on a repair.\nf = 1\nq = 2\n",
     );
     for (persona, vendor, harness) in PERSONAS {
-        let (command, interval) = if wanted(harness) {
+        let (command, interval) = if uses_cli(harness) {
             let note = if harness == "gemini" { GEMINI_LOGIN } else { "" };
             (format!("{note}harness = \"{harness}\""), "60s")
         } else {

@@ -110,7 +110,7 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
     let mut places: BTreeMap<&'static str, SourceLocation> = BTreeMap::new();
     macro_rules! apply {
         ($($key:ident $(. $nested:ident)?),*) => { $(
-            if let Some(Located { value, place }) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
+            if let Some(Located { value, location: place }) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
                 timing.$key$(.$nested)? = value.0;
                 places.insert(concat!(stringify!($key) $(, ".", stringify!($nested))?), place);
             }

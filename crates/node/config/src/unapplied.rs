@@ -3,13 +3,13 @@
 //! That is a notice, unless the repair policy was edited in act mode: the executor refuses to run a command or move a
 //! file unless the configuration on disk is the one that authorised the step.
 
-use crate::loaded::{ConfigSnapshot, Daemon, LoadedConfig};
+use crate::loaded::{ConfigSnapshot, Daemon, LoadedConfigStamp};
 use crate::{check_sources, fallback, roster};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_host::paths::{Paths, last_valid_config};
+use zeta_bft_host::paths::{Paths, last_valid_config_path};
 use zeta_bft_host::users::Users;
 use zeta_bft_host::{config_watch, files};
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
@@ -19,9 +19,9 @@ use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 const GRACE: Duration = Duration::from_secs(60);
 
 /// Returns a problem if the configuration on disk differs from that of the warden or of another `running` daemon.
-pub(crate) fn unapplied_edit_problem(node: &SurveyedNode, running: &[(Daemon, LoadedConfig)]) -> Option<Problem> {
+pub(crate) fn unapplied_edit_problem(node: &SurveyedNode, running: &[(Daemon, LoadedConfigStamp)]) -> Option<Problem> {
     let on_disk = ConfigOnDisk::load_cached(&node.paths)?;
-    let has_old_policy = on_disk.policy != node.policy.digest;
+    let has_old_policy = on_disk.policy_digest != node.policy.digest;
     // A daemon of another build is listed as an old version instead.
     let outdated = running.iter().filter(|(daemon, loaded)| {
         loaded.is_this_build() && on_disk.snapshot.requires_restart(loaded, daemon, &node.paths)
@@ -42,17 +42,17 @@ pub(crate) fn unapplied_edit_problem(node: &SurveyedNode, running: &[(Daemon, Lo
 }
 
 /// Dates `problem` from the last edit, and returns it if that is at least [`GRACE`] ago. `now` is Unix time.
-pub(crate) fn overdue_problem(problem: Problem, paths: &Paths, now: Duration) -> Option<Problem> {
+pub(crate) fn problem_if_overdue(problem: Problem, paths: &Paths, now: Duration) -> Option<Problem> {
     // Each valid edit rewrites the copy of the last valid configuration, within a few seconds.
     let modified = |file: &std::path::Path| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
-    let edited = modified(&last_valid_config(paths))?.max(modified(&paths.roster())?);
+    let edited = modified(&last_valid_config_path(paths))?.max(modified(&paths.roster())?);
 
     let is_overdue = now.abs_diff(edited) >= GRACE && !fallback::is_copy_outdated(paths);
     is_overdue.then(|| problem.with_start(edited.as_millis().try_into().ok()))
 }
 
 struct ConfigOnDisk {
-    policy: Digest,
+    policy_digest: Digest,
     snapshot: ConfigSnapshot,
 }
 
@@ -75,6 +75,6 @@ impl ConfigOnDisk {
         let sources = fallback::sources_in_force(paths).ok()?;
         let settings = check_sources(&sources, paths, &Users::OfThisMachine).ok()?;
         let roster = roster::read_envelope(&paths.roster()).ok()?.digest();
-        Some(Self { policy: settings.policy.digest, snapshot: ConfigSnapshot::new(&sources, &settings, roster) })
+        Some(Self { policy_digest: settings.policy.digest, snapshot: ConfigSnapshot::new(&sources, &settings, roster) })
     }
 }

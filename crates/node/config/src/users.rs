@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::policy::SubjectPolicy;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::users::{PAGE, Users, WARDEN};
 use zeta_bft_settings::merged::Located;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source::SourceLocation;
 
 pub fn default_wrapper_user(persona: &str) -> String {
@@ -46,13 +46,13 @@ pub(super) fn resolve_uid(
     }
 
     let (name, place) = match (user, default) {
-        (Some(at), _) => (at.value.clone(), at.place),
+        (Some(at), _) => (at.value.clone(), at.location),
         (None, Some(name)) => (name, header.clone()),
         (None, None) => return Ok(None),
     };
     let Some(account) = users.find(&name) else {
-        let remark = format!("{}, or set user = \"NAME\"", platform().create_users_advice());
-        return place.refuse_with(format!("user `{name}` does not exist"), remark);
+        let remark = format!("{}, or set user = \"NAME\"", current_platform().create_users_advice());
+        return place.refuse_with_remark(format!("user `{name}` does not exist"), remark);
     };
     Ok(Some(account.uid))
 }
@@ -92,12 +92,12 @@ pub(super) fn check_separate_users(
 /// The place in the configuration that sets the user of a wrapper or an agent.
 fn user_key_place(inputs: &Inputs, subject: &SubjectName) -> Option<SourceLocation> {
     let name = subject.as_str();
-    let wrapper = inputs.table(|file| file.personas.get(name));
-    let other = inputs.table(|file| file.subjects.get(name));
+    let wrapper = inputs.subtable(|file| file.personas.get(name));
+    let other = inputs.subtable(|file| file.subjects.get(name));
     if let Some(user) = wrapper.get(|p| &p.user).or_else(|| other.get(|s| &s.user)) {
-        return Some(user.place);
+        return Some(user.location);
     }
 
     let uid = wrapper.get(|p| &p.uid).or_else(|| other.get(|s| &s.uid))?;
-    Some(uid.place)
+    Some(uid.location)
 }

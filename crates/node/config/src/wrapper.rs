@@ -35,7 +35,7 @@ pub struct RollbackSettings {
 impl WrapperSettings {
     /// Selects the settings of `persona`'s wrapper. `None` if the node has no such persona.
     pub fn for_persona(node: &Settings, persona: &PersonaId) -> Option<Self> {
-        let own = node.personas.get(persona)?.clone();
+        let persona_settings = node.personas.get(persona)?.clone();
         let subject = SubjectName::wrapper(persona);
         let ladder = &node.policy.subject(&subject)?.ladder;
         let is_custom = |step: &RungPolicy| {
@@ -45,18 +45,22 @@ impl WrapperSettings {
         let rollback = ladder.iter().find(|step| step.action.is_rollback());
 
         let members = node.personas.keys().flat_map(|id| [SubjectName::wrapper(id), SubjectName::agent(id)]);
-        let post_users = node.posts.iter().flat_map(|posts| (0..posts.plan.count).map(|_| posts.uid));
+        let post_users = node.posts.iter().flat_map(|posts| (0..posts.plan.post_count).map(|_| posts.uid));
 
         Some(Self {
             // The agent's address and the notes for `check-config` are no reason to restart.
-            persona: PersonaSettings { agent_metrics: SocketAddr::from(([0; 4], 0)), overridden: Vec::new(), ..own },
+            persona: PersonaSettings {
+                agent_metrics: SocketAddr::from(([0; 4], 0)),
+                overridden: Vec::new(),
+                ..persona_settings
+            },
             users: members.map(|member| subject_uid(node, &member)).chain(post_users).collect(),
             agent_uid: subject_uid(node, &SubjectName::agent(persona)),
             posts: node.posts.clone().map(|posts| PostsConfig { notes: Vec::new(), ..posts }),
             ping: node.policy.timing.ping,
             broken_ticks: node.policy.timing.broken_ticks,
             has_custom_repair: has_runbook || ladder.iter().any(is_custom),
-            rollback: rollback
+            rollback
                 .map(|step| RollbackSettings { consent: step.consent, personas: persona_footprints(node) }),
         })
     }

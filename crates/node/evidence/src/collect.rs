@@ -1,6 +1,6 @@
 //! Decides which sources a subject has, and reads them.
 
-use crate::document::{DocumentSection, EvidenceDocument, SourceLines, lines_or_reason, shorten};
+use crate::document::{DocumentSection, EvidenceDocument, SourceLines, lines_or_reason, shorten_in_middle};
 use crate::limit::read_on_thread;
 use crate::log::{ParsedLog, input, journal};
 use crate::sources::committee::{self, CommitteeFindings};
@@ -49,7 +49,7 @@ pub async fn collect(settings: &Settings, subject: &str, workload: Option<&str>)
 pub fn document_from_log(log: &[u8]) -> String {
     let secrets = KnownSecrets::default();
     let mut document = EvidenceDocument::new("a saved log", &secrets);
-    add_log(&mut document, DocumentSection::Log, Ok(ParsedLog::new(&input::parse_entries(log), None)), None);
+    add_log_excerpt(&mut document, DocumentSection::Log, Ok(ParsedLog::new(&input::parse_entries(log), None)), None);
     document.into_text()
 }
 
@@ -108,7 +108,8 @@ impl<'a> SubjectCollector<'a> {
         let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known_findings).await;
 
         let errors = self.main_errors(log.as_ref().ok(), known_findings, cluster.as_ref());
-        let errors = errors.into_iter().map(|line| shorten(&configuration.secrets.mask(line), MAX_MAIN_ERROR));
+        let errors =
+            errors.into_iter().map(|line| shorten_in_middle(&configuration.secrets.mask(line), MAX_MAIN_ERROR));
         let main_error = errors.reduce(|all, next| format!("{all}; {next}"));
 
         let mut document = EvidenceDocument::new(&self.title(), &configuration.secrets);
@@ -122,10 +123,10 @@ impl<'a> SubjectCollector<'a> {
             document.add(DocumentSection::Node, cluster.node);
             document.add(DocumentSection::Pods, cluster.pods.lines);
             document.add(DocumentSection::Datastore, cluster.datastore);
-            add_log(&mut document, DocumentSection::Containerd, cluster.containerd, self.workload_name());
+            add_log_excerpt(&mut document, DocumentSection::Containerd, cluster.containerd, self.workload_name());
         }
         document.add(DocumentSection::Status, findings.map(|findings| findings.status_lines()));
-        add_log(&mut document, DocumentSection::Kernel, kernel, Some("Killed process"));
+        add_log_excerpt(&mut document, DocumentSection::Kernel, kernel, Some("Killed process"));
 
         // The log comes last, because it gets all the space that is left.
         let max_bytes = if self.workload.is_some() { WORKLOAD_LOG_BYTES } else { usize::MAX };
@@ -157,6 +158,7 @@ impl<'a> SubjectCollector<'a> {
         self.on_systemd && matches!(self.policy.kind, SubjectKind::K3s | SubjectKind::Unit)
     }
 
+    /// Reads the unit's configuration, and learns the secrets in it and in k3s's token files, for masking.
     async fn read_configuration(&self) -> UnitConfiguration {
         if !self.has_configuration() {
             return UnitConfiguration::default();
@@ -219,14 +221,19 @@ impl<'a> SubjectCollector<'a> {
         configuration: &UnitConfiguration,
         findings: Option<&CommitteeFindings>,
     ) -> [(DocumentSection, SourceLines); 3] {
-        let mut inputs = configuration.files.clone();
+        let mut input_files = configuration.files.clone();
         let cli = self.cli_program().zip(self.policy.uid);
-        let named = log.map(|log| changes::paths_in_errors(log, &configuration.secrets)).unwrap_or_default();
-        let errors = log.into_iter().flat_map(ParsedLog::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
+        let files_in_errors = log.map(|log| changes::paths_in_errors(log, &configuration.secrets)).unwrap_or_default();
+        let errors = log
+            .into_iter()
+            .flat_map(ParsedLog::errors_during_fault)
+            .take(ERRORS_WITH_PORTS)
+            .collect::<Vec<_>>()
+            .join(" ");
         let data = self.k3s.map(|k3s| k3s.data().to_owned());
         let read_files = move || {
-            inputs.extend(cli.iter().flat_map(|(program, uid)| changes::persona_files(program, *uid)));
-            Ok(changes::describe_changes(root_directory(), inputs, &named, data.as_deref()))
+            input_files.extend(cli.iter().flat_map(|(program, uid)| changes::persona_files(program, *uid)));
+            Ok(changes::describe_changes(root_directory(), input_files, &files_in_errors, data.as_deref()))
         };
         let files_of_subject = format!("files of {}", self.name);
 
@@ -247,6 +254,7 @@ impl<'a> SubjectCollector<'a> {
         ]
     }
 
+    /// Reads the subject's log about the fault that began at `from_ms`: its journal, and k3s's log file if it has one.
     async fn read_log(&self, configuration: &UnitConfiguration, from_ms: Option<u64>) -> Result<ParsedLog, String> {
         if !self.on_systemd {
             return Err(NO_JOURNAL.to_owned());
@@ -291,14 +299,18 @@ impl<'a> SubjectCollector<'a> {
         let is_running = findings.is_some_and(|findings| findings.is_running);
         let recent_ms = zeta_bft_host::clock::unix_ms().saturating_sub(CRASH_LOOP_MS);
         let fault_ms = findings.and_then(|findings| findings.since_ms).unwrap_or(0).saturating_sub(EXIT_NOTICED_MS);
+        // If the subject runs again, only a recent exit during this fault counts.
         let exited_after_ms = is_running.then_some(recent_ms.max(fault_ms));
         let mut errors = log.map(|log| log.exit_errors(exited_after_ms)).unwrap_or_default();
         // The errors before k3s's fatal one differ from run to run.
         errors.truncate(if self.k3s.is_some() { 1 } else { MAIN_ERRORS });
 
+        // If an error blames containerd, its own log has the cause.
         if errors.iter().any(|error| error.contains("containerd")) {
-            errors.extend(cluster.and_then(|cluster| cluster.containerd.as_ref().ok()?.errors().next()));
+            errors.extend(cluster.and_then(|cluster| cluster.containerd.as_ref().ok()?.errors_during_fault().next()));
         }
+
+        // Without an error in the log, use what the agents saw.
         if errors.is_empty()
             && let Some(CommitteeFindings { report, .. }) = findings
         {
@@ -314,7 +326,7 @@ fn root_directory() -> &'static Path {
 }
 
 /// Adds an excerpt of `log` as `section`. Records that mention `focus` are preferred.
-fn add_log(
+fn add_log_excerpt(
     document: &mut EvidenceDocument<'_>,
     section: DocumentSection,
     log: Result<ParsedLog, String>,

@@ -38,7 +38,7 @@ pub(crate) enum DocumentSection {
 
 impl DocumentSection {
     /// The heading, and the most bytes that may follow it.
-    const fn layout(self) -> (&'static str, usize) {
+    const fn heading_and_max_bytes(self) -> (&'static str, usize) {
         match self {
             Self::Status => ("Status", 1500),
             Self::Changes => ("What changed and what was tried", 1900),
@@ -61,7 +61,7 @@ impl DocumentSection {
     }
 
     fn heading(self) -> String {
-        format!("\n## {}\n", self.layout().0)
+        format!("\n## {}\n", self.heading_and_max_bytes().0)
     }
 }
 
@@ -73,14 +73,14 @@ pub(crate) struct EvidenceDocument<'a> {
 
 impl<'a> EvidenceDocument<'a> {
     pub(crate) fn new(topic: &str, secrets: &'a KnownSecrets) -> Self {
-        let title = format!("# Evidence about {}\n", shorten(&secrets.mask(topic), MAX_LINE));
+        let title = format!("# Evidence about {}\n", shorten_in_middle(&secrets.mask(topic), MAX_LINE));
         Self { secrets, title, sections: BTreeMap::new() }
     }
 
     /// Adds as many of the first lines as fit in the section's budget.
     pub(crate) fn add(&mut self, section: DocumentSection, lines: SourceLines) {
         let lines = lines_or_reason(lines);
-        let masked = lines.iter().map(|line| shorten(&self.secrets.mask(line), MAX_LINE)).collect();
+        let masked = lines.iter().map(|line| shorten_in_middle(&self.secrets.mask(line), MAX_LINE)).collect();
         self.insert_masked(section, masked);
     }
 
@@ -99,9 +99,10 @@ impl<'a> EvidenceDocument<'a> {
     /// How many bytes the lines of `section` may take, given its own limit and what the document already holds.
     fn bytes_available(&self, section: DocumentSection) -> usize {
         let used = self.title.len() + self.sections.values().map(String::len).sum::<usize>() + section.heading().len();
-        section.layout().1.min(MAX_BYTES.saturating_sub(used)).saturating_sub(NOTE_BYTES)
+        section.heading_and_max_bytes().1.min(MAX_BYTES.saturating_sub(used)).saturating_sub(NOTE_BYTES)
     }
 
+    /// Stores `lines`, which are already masked, as `section`. Those that do not fit are replaced by a note.
     fn insert_masked(&mut self, section: DocumentSection, mut lines: Vec<String>) {
         if lines.is_empty() {
             lines.push("none".to_owned());
@@ -129,7 +130,7 @@ pub(crate) fn omission_note(lines: usize) -> String {
 }
 
 /// Cuts the middle out of a masked line, because a wrapped error has its cause at the end.
-pub(crate) fn shorten(line: &str, max_bytes: usize) -> String {
+pub(crate) fn shorten_in_middle(line: &str, max_bytes: usize) -> String {
     const CUT: &str = " […] ";
     if line.len() <= max_bytes {
         return line.to_owned();

@@ -35,7 +35,7 @@ pub struct LocalDisk {
 ///
 /// `reported` has other processes' measurements of directories, which are used for the disks that are out of reach.
 /// A file system that is read-only as a whole cannot fill, so it is left out unless it `was_writable`.
-pub async fn measure(
+pub async fn measure_local_disks(
     is_wanted: impl Fn(&str) -> bool,
     was_writable: impl Fn(&LocalDisk) -> bool,
     reported: &BTreeMap<PathBuf, DiskSpace>,
@@ -51,11 +51,12 @@ pub async fn measure(
     let mut found = Vec::new();
     for (device, disk) in wanted {
         let paths = reachable_paths(&sandbox_mounts, device);
-        let measure =
-            move || Ok(paths.iter().find_map(|path| Some((DiskSpace::measure(path).ok()?, is_shut_down(path)))));
+        let measure = move || {
+            Ok(paths.iter().find_map(|path| Some((DiskSpace::measure(path).ok()?, is_file_system_shut_down(path)))))
+        };
         let can_try = limit::stuck_thread_count() < MAX_STUCK_THREADS;
         let measured = if can_try { limit::read_on_thread(device, measure).await.ok().flatten() } else { None };
-        let (own_space, is_shut_down) = measured.unzip();
+        let (measured_space, is_shut_down) = measured.unzip();
 
         let reported_space = || {
             let (_, space) =
@@ -63,19 +64,19 @@ pub async fn measure(
             Some(*space)
         };
         let is_read_only = disk.is_read_only || is_shut_down == Some(true);
-        found.push(LocalDisk { space: own_space.or_else(reported_space), is_read_only, ..disk });
+        found.push(LocalDisk { space: measured_space.or_else(reported_space), is_read_only, ..disk });
     }
     Ok(found)
 }
 
 /// Whether the file system at `path` has been shut down after an error. In Linux 6.12, `errors=remount-ro` shuts an
 /// ext4 down while its mount options still say `rw`. It then refuses even to read an attribute.
-fn is_shut_down(path: &Path) -> bool {
+fn is_file_system_shut_down(path: &Path) -> bool {
     rustix::fs::getxattr(path, "security.zeta-bft", &mut [0_u8; 0][..]) == Err(rustix::io::Errno::IO)
 }
 
 fn is_remote(mount: &Mount) -> bool {
-    REMOTE_TYPES.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse.")
+    REMOTE_TYPES.contains(&mount.fs_type.as_str()) || mount.fs_type.starts_with("fuse.")
 }
 
 /// The local file systems that are writable or once were, by device. `is_sandbox_view` says that `mounts` are those of
@@ -86,14 +87,15 @@ fn local_file_systems(
     was_writable: impl Fn(&LocalDisk) -> bool,
 ) -> BTreeMap<&str, LocalDisk> {
     // An overlay shows the space of another file system, which is listed itself unless the overlay is the root.
-    let is_copy = |mount: &Mount| mount.kind == "overlay" && mount.path != "/";
-    let is_local = |mount: &&Mount| !is_remote(mount) && !is_copy(mount) && !mount.path.starts_with(OWN_MOUNTS_PREFIX);
+    let is_overlay_of_other = |mount: &Mount| mount.fs_type == "overlay" && mount.path != "/";
+    let is_local =
+        |mount: &&Mount| !is_remote(mount) && !is_overlay_of_other(mount) && !mount.path.starts_with(OWN_MOUNTS_PREFIX);
 
     let mut disks = BTreeMap::new();
     for mount in mounts.iter().filter(is_local) {
         let Mount { device, path, .. } = mount;
         let pool = match mount.source.split('/').next() {
-            Some(zfs_pool) if mount.kind == "zfs" => zfs_pool.to_owned(),
+            Some(zfs_pool) if mount.fs_type == "zfs" => zfs_pool.to_owned(),
             _ => device.clone(),
         };
         let new =
@@ -101,6 +103,7 @@ fn local_file_systems(
 
         let disk = disks.entry(device.as_str()).or_insert(new);
         disk.other_paths.extend(mount.paths().filter(|path| **path != disk.path).cloned());
+        // The disk counts as read-only only if each of its mounts is.
         disk.is_read_only &= if is_sandbox_view { !mount.is_writable } else { mount.is_read_only };
     }
 

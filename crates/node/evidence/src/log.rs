@@ -63,6 +63,7 @@ impl LogRecord {
 
     /// Whether `line` belongs to this record, as an indented line or a part of its stack trace does.
     fn is_continued_by(&self, line: &str) -> bool {
+        // A first line that ends in a colon announces the next one.
         let is_announced = self.lines.len() == 1 && self.lines[0].ends_with(':');
         let is_in_trace = self.severity == RecordSeverity::Fatal && (is_announced || TRACE_LINE.is_match(line));
         line.starts_with(' ') || line.starts_with("Caused by") || is_in_trace
@@ -70,7 +71,7 @@ impl LogRecord {
 
     /// The line that names the error. Python and Rust print it after a line that ends in a colon, and klog after
     /// `err=<`.
-    fn summary(&self) -> &str {
+    fn error_line(&self) -> &str {
         let first = &self.lines[0];
         if first.ends_with(" err=<") {
             return self.lines.get(1).unwrap_or(first).trim_start();
@@ -121,21 +122,27 @@ impl ParsedLog {
             return Vec::new();
         }
 
-        let run = self.records[self.fault_start..].rsplit(is_exit).nth(1).unwrap_or_default();
+        // The last run is the records just before the last exit, back to the exit before that.
+        let last_run = self.records[self.fault_start..].rsplit(is_exit).nth(1).unwrap_or_default();
 
-        let mut own: Vec<_> = run.iter().rev().filter(|record| record.origin == EntryOrigin::Program).collect();
-        own.sort_by_key(|record| Reverse(record.severity));
-        let error_count = own.partition_point(|record| record.severity > RecordSeverity::Routine);
-        own.truncate(error_count.max(1));
+        let mut program_records: Vec<_> =
+            last_run.iter().rev().filter(|record| record.origin == EntryOrigin::Program).collect();
+        program_records.sort_by_key(|record| Reverse(record.severity));
+        let error_count = program_records.partition_point(|record| record.severity > RecordSeverity::Routine);
+        program_records.truncate(error_count.max(1));
 
         let mut seen = HashSet::new();
-        own.into_iter().map(LogRecord::summary).filter(|line| seen.insert(excerpt::without_variables(line))).collect()
+        program_records
+            .into_iter()
+            .map(LogRecord::error_line)
+            .filter(|line| seen.insert(excerpt::without_variables(line)))
+            .collect()
     }
 
     /// The errors during the fault, newest first. Not masked.
-    pub(crate) fn errors(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn errors_during_fault(&self) -> impl Iterator<Item = &str> {
         let newest_first = self.records[self.fault_start..].iter().rev();
-        newest_first.filter(|record| record.severity > RecordSeverity::Routine).map(LogRecord::summary)
+        newest_first.filter(|record| record.severity > RecordSeverity::Routine).map(LogRecord::error_line)
     }
 
     /// The version in k3s's last start-up line.

@@ -83,6 +83,8 @@ async fn fetch_or_collect(
     reply.map_err(|error| format!("the collector does not answer ({error}); see `systemctl status zeta-bft-checks`"))?
 }
 
+/// Makes one request on the collector's socket. The outer error is the connection's; the inner one is the collector's
+/// answer.
 async fn ask_collector(paths: &Paths, question: &QuestionId) -> io::Result<Result<Evidence, String>> {
     let mut stream = UnixStream::connect(socket_path(paths)).await?;
     send(&mut stream, question).await?;
@@ -119,6 +121,7 @@ pub async fn serve(settings: Arc<Settings>) -> Infallible {
 
     let agents = settings.policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
     let users = agents.filter_map(|agent| agent.uid).chain([ROOT_UID]);
+    // Each allowed user may have a limited number of connections. Other users' connections are dropped.
     let slots: BTreeMap<_, _> = users.map(|uid| (uid, Arc::new(Semaphore::new(CONNECTIONS_PER_USER)))).collect();
     let server = Arc::new(EvidenceServer { settings, documents: Mutex::default() });
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 use tonic::Response;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::connect_quietly;
-use zeta_bft_net::grpc::inspector::connect_inspector;
+use zeta_bft_net::grpc::client::connect_with_rare_pings;
+use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
@@ -16,18 +16,18 @@ pub async fn with_timeout<T>(limit: Duration, request: impl Future<Output = Opti
 }
 
 pub async fn fetch_quorum(paths: &Paths) -> Option<QuorumView> {
-    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
+    let mut warden = connect_inspect_service(&paths.inspect_socket()).await?;
     warden.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
 }
 
 pub async fn fetch_overview(paths: &Paths) -> Option<NodeOverview> {
     let request = NodeOverview::grpc_request(QuorumRequest::default());
-    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
+    let mut warden = connect_inspect_service(&paths.inspect_socket()).await?;
     warden.quorum(request).await.ok().map(NodeOverview::from_grpc_response)
 }
 
 pub async fn fetch_ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
-    let channel = connect_quietly(&paths.wrapper_socket(persona)).await.ok()?.channel;
+    let channel = connect_with_rare_pings(&paths.wrapper_socket(persona)).await.ok()?.channel;
     let mut client = WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     client.ticks(TicksRequest {}).await.ok().map(older_peers::read_response)
 }

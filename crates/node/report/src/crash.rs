@@ -89,13 +89,20 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     let invocation = run.invocation.clone().or(failed_invocation)?;
     let mut log = read_run_log(unit, &invocation).await;
     if policy.kind == SubjectKind::Unit && !log.text.is_empty() {
-        log.usual = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
+        log.usual_lines = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
     }
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     let (error_line, quoted) = if run.is_running {
-        (quote::error_excerpt(&usual::remove_usual_lines(&log.text, &log.usual), AlwaysQuote::Nothing, MAX_LINE), None)
+        (
+            quote::error_excerpt(
+                &usual::remove_usual_lines(&log.text, &log.usual_lines),
+                AlwaysQuote::Nothing,
+                MAX_LINE,
+            ),
+            None,
+        )
     } else {
         pick_error_line(&log, &policy.kind).unzip()
     };
@@ -152,7 +159,7 @@ struct InvocationLog {
     /// systemd's warnings about the run, without those that it logs for every failure.
     warnings: Vec<String>,
     /// What the unit also logged while it last worked.
-    usual: String,
+    usual_lines: String,
 }
 
 /// Reads what the unit and systemd logged during one invocation. The queries match the unit as well as the invocation,
@@ -163,6 +170,7 @@ async fn read_run_log(unit: &str, invocation: &str) -> InvocationLog {
     let exported = journalctl::query(&[&options[..], &run_filters].concat(), JOURNAL_LIMITS).await.unwrap_or_default();
     let entries = || exported.split(String::is_empty);
 
+    // Priority 4 is a warning, and lower is worse. The entries that systemd logs for every failure have a `MESSAGE_ID`.
     let is_warning =
         |entry: &&[String]| export_field(entry, "PRIORITY") <= Some("4") && export_field(entry, "MESSAGE_ID").is_none();
     let warnings =
@@ -188,13 +196,14 @@ async fn read_unit_lines(unit: &str, filters: &[String]) -> String {
     journalctl::query(&[&options[..], filters].concat(), JOURNAL_LIMITS).await.unwrap_or_default().join("\n")
 }
 
-/// The errors of a run that has ended, or else systemd's reason, or else its last line.
+/// Picks the text to quote about a run that has ended, and says which kind it is: the run's errors, or else systemd's
+/// reason, or else its last line. Lines that the unit also logged while it worked are used only if there are no others.
 fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, QuotedLineKind)> {
-    let text = usual::remove_usual_lines(&log.text, &log.usual);
+    let text = usual::remove_usual_lines(&log.text, &log.usual_lines);
     let lines = quote::message_lines(&text);
     let always = if lines.len() <= FEW_LINES { AlwaysQuote::FirstAndLastLine } else { AlwaysQuote::LastLine };
 
-    if let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) {
+    if let Some(last_error) = lines.iter().rfind(|line| quote::is_error_line(line)) {
         // k3s and our own daemons log errors that they survive, and end with the one that they do not.
         if *kind != SubjectKind::Unit && !last_error.contains(FAILED_STEP) {
             return Some((untrusted::safe_line(last_error), QuotedLineKind::Error));
@@ -216,7 +225,7 @@ fn systemd_failure_reason(warnings: &[String]) -> Option<&String> {
     warnings.iter().find(|warning| {
         let line = warning.to_ascii_lowercase();
         let is_time_out = line.contains("timed out") || line.contains("timeout");
-        (quote::is_error(&line) || is_time_out) && !line.contains("ignoring")
+        (quote::is_error_line(&line) || is_time_out) && !line.contains("ignoring")
     })
 }
 
@@ -242,7 +251,8 @@ mod tests {
             ("cannot find my name\n", "cannot find my name", Some(("cannot find my name", QuotedLineKind::UsualLine))),
             ("", "", None),
         ] {
-            let log = InvocationLog { text: text.to_owned(), usual: usual.to_owned(), ..InvocationLog::default() };
+            let log =
+                InvocationLog { text: text.to_owned(), usual_lines: usual.to_owned(), ..InvocationLog::default() };
             let expected = expected.map(|(line, quoted)| (line.to_owned(), quoted));
             assert_eq!(pick_error_line(&log, &SubjectKind::Unit), expected, "{text}");
         }

@@ -24,9 +24,9 @@ pub struct DailyDigest {
     /// Unix milliseconds.
     from_ms: u64,
     /// The problems that are still open. `None` if the warden does not answer.
-    open: Option<Vec<Problem>>,
+    open_problems: Option<Vec<Problem>>,
     /// `None` if the record of outages cannot be read.
-    past: Option<DayHistory>,
+    history: Option<DayHistory>,
     personas: Vec<PersonaDay>,
 }
 
@@ -69,6 +69,7 @@ impl DailyDigest {
         let now_ms = clock::unix_ms();
 
         let mut personas = read_persona_days(settings, from_ms);
+        // Leave out the personas that are turned off, unless they have ticked in this period.
         let is_off = |name: &str| {
             problems
                 .iter()
@@ -84,8 +85,8 @@ impl DailyDigest {
             node: settings.node.to_string(),
             zone: TimeZone::system(),
             from_ms,
-            open: problems.map(|problems| problems.into_iter().filter(is_open_problem).collect()),
-            past: OutageRecord::read(&settings.paths)
+            open_problems: problems.map(|problems| problems.into_iter().filter(is_open_problem).collect()),
+            history: OutageRecord::read(&settings.paths)
                 .ok()
                 .map(|record| DayHistory::from_record(&record, from_ms, now_ms)),
             personas,
@@ -101,6 +102,7 @@ fn is_open_problem(problem: &Problem) -> bool {
 }
 
 impl DayHistory {
+    /// Summarises the outages, repairs and reboots in `record` from `from_ms` on, and how much of that time it misses.
     fn from_record(record: &OutageRecord, from_ms: u64, now_ms: u64) -> Self {
         let until_ms = if record.is_current(now_ms) { now_ms } else { record.alive_ms };
         let days =
@@ -136,6 +138,7 @@ impl SubjectDay {
 
         // The outages still count the repairs that the record has dropped.
         let counted = outages.iter().filter(|outage| outage.start_ms >= from_ms).map(|outage| outage.repair_count);
+        // Treat the whole period as one outage, in order to list the repairs in it.
         let day = RecordedOutage {
             start_ms: from_ms,
             repair_count: counted.fold(0, u32::saturating_add),
@@ -153,6 +156,7 @@ impl SubjectDay {
     }
 }
 
+/// Reads what the wrappers have published, and adds up each persona's ticks since `from_ms`.
 fn read_persona_days(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
     let members = settings.personas.keys();
     let read = |member| Some((member, persona_days::day_file(&settings.paths, member).read().ok()?));

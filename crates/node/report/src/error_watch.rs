@@ -20,11 +20,11 @@ pub async fn run(settings: &Settings, period: Duration) {
         return;
     }
 
-    let end = clock::now() + period;
+    let deadline = clock::now() + period;
     let rounds = async {
         loop {
             let next = clock::now() + READ_INTERVAL;
-            if !read_error_lines(settings).await || next >= end {
+            if !read_error_lines(settings).await || next >= deadline {
                 return;
             }
             tokio::time::sleep(next.saturating_since(clock::now())).await;
@@ -33,9 +33,9 @@ pub async fn run(settings: &Settings, period: Duration) {
     let _ = tokio::time::timeout(period, rounds).await;
 }
 
-/// Whether [`run`] would have a subject to read.
+/// Whether there is a crashed plain unit or a failing persona, whose error line [`run`] would read.
 pub fn has_subject_to_read(view: &QuorumView) -> bool {
-    view.subjects.iter().any(|subject| may_have_crashed(view, subject) || has_unnamed_fault(view, subject))
+    view.subjects.iter().any(|subject| may_have_crashed(view, subject) || has_generic_tick_fault(view, subject))
 }
 
 /// Reads the error line of each crashed plain unit and each failing persona once. Returns whether any was found.
@@ -44,14 +44,14 @@ async fn read_error_lines(settings: &Settings) -> bool {
 
     let mut has_found = false;
     for subject in &overview.view.subjects {
-        let reader = ReportAudience::Page {
-            since_ms: overview.state_problem(&subject.name).and_then(|problem| problem.since_ms),
+        let audience = ReportAudience::Page {
+            since_ms: overview.health_or_repair_problem(&subject.name).and_then(|problem| problem.since_ms),
         };
         if may_have_crashed(&overview.view, subject) {
-            let crash = sources::read_crash(reader, settings, subject, READ_INTERVAL).await;
+            let crash = sources::read_crash(audience, settings, subject, READ_INTERVAL).await;
             has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());
-        } else if has_unnamed_fault(&overview.view, subject) {
-            let ticks = sources::read_ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
+        } else if has_generic_tick_fault(&overview.view, subject) {
+            let ticks = sources::read_ticks(audience, &settings.paths, subject, TICKS_LIMIT).await;
             has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();
         }
     }
@@ -59,18 +59,18 @@ async fn read_error_lines(settings: &Settings) -> bool {
 }
 
 /// Whether a persona's ticks fail with a reason that many faults share.
-fn has_unnamed_fault(view: &QuorumView, subject: &SubjectView) -> bool {
-    let found = health::assess(view, subject);
+fn has_generic_tick_fault(view: &QuorumView, subject: &SubjectView) -> bool {
+    let assessment = health::assess(view, subject);
     subject.kind == KindName::Persona
-        && matches!(found.health, Health::Failing | Health::Blocked)
-        && matches!(found.reason, Some(Reason::Setup | Reason::TickFailed | Reason::CliBroken))
+        && matches!(assessment.health, Health::Failing | Health::Blocked)
+        && matches!(assessment.reason, Some(Reason::Setup | Reason::TickFailed | Reason::CliBroken))
 }
 
 /// Whether a plain unit has crashed, or has not worked since it was started again.
 fn may_have_crashed(view: &QuorumView, subject: &SubjectView) -> bool {
-    let found = health::assess(view, subject);
-    let is_down = match found.health {
-        Health::Failing => subject.pid.is_none() || found.reason == Some(Reason::AutoRestart),
+    let assessment = health::assess(view, subject);
+    let is_down = match assessment.health {
+        Health::Failing => subject.pid.is_none() || assessment.reason == Some(Reason::AutoRestart),
         Health::Unknown => true,
         Health::Ok | Health::Blocked | Health::Stopped => false,
     };

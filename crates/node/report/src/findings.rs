@@ -34,35 +34,37 @@ const MAX_SENTENCES: usize = 8;
 /// the observation. Each sentence has its own length limit, so that a command with a long path stays whole.
 pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<QuorumFinding> {
     let sample = agreed_sample(view, samples, |one, other| one.says == other.says)?;
-    let says = with_manual_path(&sample.says);
-    let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::safe_line);
+    let text = with_manual_path(&sample.says);
+    let mut sentences = text.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::safe_line);
 
     Some(QuorumFinding {
         cause: sentences.next()?.trim_end_matches('.').to_owned(),
         advice: sentences.reduce(|all, next| format!("{all} {next}")),
-        seen: (!sample.seen.is_empty()).then(|| untrusted::safe_line(&sample.seen)),
+        evidence_line: (!sample.seen.is_empty()).then(|| untrusted::safe_line(&sample.seen)),
         is_fault: sample.fault_class.is_some() && sample.row != CANNOT_RUN,
         has_rule: sample.row != NO_RULE,
     })
 }
 
+/// A sample whose k3s rule a quorum of vendors has matched, if there is one.
+pub(super) fn sample_with_agreed_rule<'a>(view: &QuorumView, samples: &'a [LookView]) -> Option<&'a LookView> {
+    agreed_sample(view, samples, |one, other| one.row == other.row)
+}
+
 /// Whether a quorum reports a damaged datastore. The agents keep reporting it after k3s was stopped for that reason.
 pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed_sample(view, samples, |one, other| one.row == other.row)
-        .is_some_and(|sample| rules::is_damage_rule(&sample.row))
+    sample_with_agreed_rule(view, samples).is_some_and(|sample| rules::is_datastore_damage_rule(&sample.row))
 }
 
 /// Whether a quorum finds that every probe of k3s passes. That can be so while k3s still counts as crash-looping, which
 /// it does for some minutes after its last crash.
 pub(super) fn is_k3s_healthy(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed_sample(view, samples, |one, other| one.row == other.row)
-        .is_some_and(|sample| [HEALTHY_RULE, clock::RULE].contains(&&*sample.row))
+    sample_with_agreed_rule(view, samples).is_some_and(|sample| [HEALTHY_RULE, clock::RULE].contains(&&*sample.row))
 }
 
 /// Whether a quorum finds only that k3s is starting or stopping.
-pub(super) fn is_in_transition(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed_sample(view, samples, |one, other| one.row == other.row)
-        .is_some_and(|sample| TRANSITION_RULES.contains(&&*sample.row))
+pub(super) fn is_k3s_starting_or_stopping(view: &QuorumView, samples: &[LookView]) -> bool {
+    sample_with_agreed_rule(view, samples).is_some_and(|sample| TRANSITION_RULES.contains(&&*sample.row))
 }
 
 /// Finds a quorum of samples that are `alike`, and returns the one among them whose evidence most vendors share.
@@ -84,18 +86,18 @@ fn author_vendor<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str
 }
 
 /// Whether undoing a change could help. It cannot if k3s answers, or if the host's clock, network or disk is at fault.
-pub(super) fn could_undo_help(view: &QuorumView, found: HealthAssessment, samples: &[LookView]) -> bool {
-    let sample = agreed_sample(view, samples, |one, other| one.row == other.row);
-    found.health != Health::Ok
-        && !matches!(found.reason, Some(Reason::HostInDoubt | Reason::DiskFull))
+pub(super) fn could_undo_help(view: &QuorumView, assessment: HealthAssessment, samples: &[LookView]) -> bool {
+    let sample = sample_with_agreed_rule(view, samples);
+    assessment.health != Health::Ok
+        && !matches!(assessment.reason, Some(Reason::HostInDoubt | Reason::DiskFull))
         && sample.is_none_or(|sample| sample.row != CLOCK_BEHIND_RULE && sample.fault_class.is_some())
 }
 
-/// What changed in k3s since it was last stable, and how to undo it.
+/// What changed in k3s since it was last stable, and how to undo it. `None` unless a quorum of vendors agrees on it.
 pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) -> Option<ChangeSummary> {
     let reports: Vec<_> = observations
         .iter()
-        .filter_map(|seen| Some((author_vendor(view, &seen.finding)?, seen.changes.as_ref()?)))
+        .filter_map(|observation| Some((author_vendor(view, &observation.finding)?, observation.changes.as_ref()?)))
         .collect();
 
     let (_, agreed) = *agreement::quorum_group(&reports, view.threshold as usize, ChangeSummary::eq)?.first()?;

@@ -22,7 +22,7 @@ use zeta_bft_status::response::details::{K3sChange, RunDetails, SubjectDetails};
 use zeta_bft_status::site::LocalSetup;
 
 pub(crate) struct GatheredDetails {
-    pub(crate) site: LocalSetup,
+    pub(crate) local_setup: LocalSetup,
     pub(crate) details: SubjectDetails,
     pub(crate) changes: Option<ChangeSummary>,
     pub(crate) samples: Vec<LookView>,
@@ -32,100 +32,100 @@ pub(crate) struct GatheredDetails {
 /// Asks the wrapper, the agents, the warden and systemd about a subject, concurrently. Skips the sources that have
 /// nothing to add in the subject's state. Each source gets `limit` to answer.
 pub(crate) async fn query_sources(
-    reader: ReportAudience,
+    audience: ReportAudience,
     paths: &Paths,
     listed: ListedSubject<'_>,
     limit: Duration,
 ) -> GatheredDetails {
     let ListedSubject { view, subject, .. } = listed;
-    let found = health::assess(view, subject);
+    let assessment = health::assess(view, subject);
     let settings = zeta_bft_config::load(paths).ok();
     let policy = settings.as_ref().map(|settings| &*settings.policy);
-    let is_paged = reader.since_ms().is_some();
+    let is_paged = audience.paged_outage_start_ms().is_some();
 
-    let has_exited = found.has_exited(subject);
+    let has_exited = assessment.has_exited(subject);
     let last_exit = async {
         if !has_exited {
             return None;
         }
-        match found.reason {
+        match assessment.reason {
             // The unit's own properties do not show that another unit took it down.
             Some(Reason::Dependency) => Some(LastExit::Dependency),
-            _ => sources::last_exit(paths, policy?, subject, limit).await,
+            _ => sources::read_last_exit(paths, policy?, subject, limit).await,
         }
     };
 
     // A unit in a crash loop runs between its crashes.
-    let is_looping = found.reason == Some(Reason::AutoRestart);
-    let may_be_looping = is_paged && (subject.kind == KindName::K3s || found.health == Health::Unknown);
-    let is_absent_agent = subject.kind == KindName::Agent && found.health == Health::Unknown;
+    let is_looping = assessment.reason == Some(Reason::AutoRestart);
+    let may_be_looping = is_paged && (subject.kind == KindName::K3s || assessment.health == Health::Unknown);
+    let is_absent_agent = subject.kind == KindName::Agent && assessment.health == Health::Unknown;
     let has_failed_run = has_exited || is_looping || may_be_looping || is_absent_agent;
     let crash = async {
         if !has_failed_run {
             return None;
         }
-        sources::read_crash(reader, settings.as_ref()?, subject, limit).await
+        sources::read_crash(audience, settings.as_ref()?, subject, limit).await
     };
 
     // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a
     // hold.
     let is_frozen = async {
         let Some(policy) = policy else { return false };
-        found.health == Health::Failing && sources::is_frozen(paths, policy, subject, limit).await
+        assessment.health == Health::Failing && sources::is_frozen(paths, policy, subject, limit).await
     };
 
     let is_under_repair = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
-    let has_steps = found.has_fault() || is_paged || is_under_repair;
+    let has_steps = assessment.has_fault() || is_paged || is_under_repair;
     let receipts = async { if has_steps { sources::fetch_receipts(paths, subject, limit).await } else { None } };
 
     // The unit may have gone down while no warden ran.
     let down_since = async {
-        if reader != ReportAudience::Operator || found.health == Health::Ok {
+        if audience != ReportAudience::Operator || assessment.health == Health::Ok {
             return None;
         }
-        sources::down_since(paths, policy?, subject, limit).await
+        sources::subject_down_since(paths, policy?, subject, limit).await
     };
 
     let (receipts, ticks, observations, last_exit, crash, is_frozen, down_since_ms) = tokio::join!(
         receipts,
-        with_lateness(limit, sources::read_ticks(reader, paths, subject, limit)),
-        with_lateness(limit, sources::fetch_observations(paths, subject, limit)),
+        run_timed(limit, sources::read_ticks(audience, paths, subject, limit)),
+        run_timed(limit, sources::fetch_observations(paths, subject, limit)),
         last_exit,
-        with_lateness(limit, crash),
+        run_timed(limit, crash),
         is_frozen,
         down_since
     );
-    let (ticks, are_ticks_late) = ticks;
-    let (observations, is_an_agent_late) = observations;
-    let (crash, is_crash_late) = crash;
+    let TimedAnswer { value: ticks, is_late: are_ticks_late } = ticks;
+    let TimedAnswer { value: observations, is_late: is_an_agent_late } = observations;
+    let TimedAnswer { value: crash, is_late: is_crash_late } = crash;
 
-    let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+    let samples: Vec<_> = observations.iter().map(|observation| observation.finding.clone()).collect();
     let finding = findings::agreed_finding(view, &samples);
     let changes =
-        findings::agreed_changes(view, &observations).filter(|_| findings::could_undo_help(view, found, &samples));
-    let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
+        findings::agreed_changes(view, &observations).filter(|_| findings::could_undo_help(view, assessment, &samples));
+    let node_facts = observations.iter().take(1).flat_map(|observation| &observation.facts);
 
     let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
     let runs_but_fails_probe = fails_probe && !has_exited && !is_looping;
     let probed_settings = if runs_but_fails_probe { settings.as_ref() } else { None };
     let probed_run = match probed_settings {
-        Some(settings) => sources::read_running_errors(reader, settings, subject, limit).await,
+        Some(settings) => sources::read_running_errors(audience, settings, subject, limit).await,
         None => None,
     };
 
     // A wrapper that is known to hang does not count as late, because its silence is the fault itself.
-    let is_wrapper_late = are_ticks_late && found.reason != Some(Reason::PingSilent);
+    let is_wrapper_late = are_ticks_late && assessment.reason != Some(Reason::PingSilent);
     let is_late = is_crash_late || is_wrapper_late || (is_an_agent_late && finding.is_none());
 
-    let site = LocalSetup::read(paths, policy);
+    let local_setup = LocalSetup::read(paths, policy);
     let is_running_persona = subject.kind == KindName::Persona && subject.pid.is_some();
     let persona = if is_running_persona { PersonaId::new(&subject.name).ok() } else { None };
-    let systemd_policy = if site.on_systemd { policy } else { None };
+    let systemd_policy = if local_setup.on_systemd { policy } else { None };
     let notes = persona.as_ref().and_then(|persona| WrapperNotes::read(paths, persona)).unwrap_or_default();
 
     let details = SubjectDetails {
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
-        login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &site, id)),
+        login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &local_setup, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, systemd_policy)),
         ticks,
         notes,
@@ -136,18 +136,18 @@ pub(crate) async fn query_sources(
             let name = SubjectName::new(&subject.name).ok()?;
             probe_command(&settings.probes.get(&name)?.target)
         }),
-        is_error_late: is_late && reader == ReportAudience::Operator && found.has_fault(),
+        has_error_read_timed_out: is_late && audience == ReportAudience::Operator && assessment.has_fault(),
         is_root: rustix::process::geteuid().is_root(),
         is_frozen,
         down_since_ms,
         finding,
-        is_k3s_well: findings::is_k3s_healthy(view, &samples),
+        do_k3s_probes_pass: findings::is_k3s_healthy(view, &samples),
         is_datastore_damaged: findings::is_datastore_damaged(view, &samples),
         change: changes.clone().map(|ChangeSummary { what, way_back, .. }| K3sChange { what, way_back }),
         receipts,
     };
     GatheredDetails {
-        site,
+        local_setup,
         details,
         changes,
         node_facts: node_facts.map(|fact| zeta_bft_untrusted::safe_line(fact)).collect(),
@@ -163,17 +163,23 @@ fn probe_command(target: &ProbeTarget) -> Option<String> {
     Some(format!("curl -i {}", shell_quote_path(Path::new(&format!("http://{host}{path}")))))
 }
 
-/// The result of `read`, and whether it has taken all of `limit`.
-async fn with_lateness<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
+/// A source's answer, and whether it has taken all of its time limit.
+struct TimedAnswer<T> {
+    value: T,
+    is_late: bool,
+}
+
+/// Runs `read` to its end, and notes whether that has taken all of `limit`.
+async fn run_timed<T>(limit: Duration, read: impl Future<Output = T>) -> TimedAnswer<T> {
     let deadline = clock::deadline(limit);
-    let result = read.await;
-    (result, clock::is_past(deadline))
+    let value = read.await;
+    TimedAnswer { value, is_late: clock::is_past(deadline) }
 }
 
 fn run_details(
     CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: CrashDetails,
 ) -> RunDetails {
-    RunDetails { exit_code, signal, ended_ms: at_ms, error_line, quoted, port_holder, last_lines }
+    RunDetails { exit_code, signal, ended_ms: at_ms, error_line, error_line_kind: quoted, port_holder, last_lines }
 }
 
 /// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no

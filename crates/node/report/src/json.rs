@@ -32,7 +32,7 @@ impl Serialize for SubjectReport {
 
         let json = ReportJson {
             node: &self.node,
-            health: response.found.health.as_str(),
+            health: response.assessment.health.as_str(),
             error_line: evidence.error_line.as_deref(),
             exit_code: evidence.exit_code,
             signal: evidence.signal,

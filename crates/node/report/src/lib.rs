@@ -27,7 +27,7 @@ use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::prospect::RepairProspect;
-use zeta_bft_status::response::{FaultResponse, PageInDelivery, SubjectSituation, respond};
+use zeta_bft_status::response::{FaultResponse, PageInDelivery, SubjectSituation, decide_response};
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::span::OutageSpan;
 
@@ -44,7 +44,7 @@ pub enum ReportAudience {
 }
 
 impl ReportAudience {
-    const fn since_ms(self) -> Option<u64> {
+    const fn paged_outage_start_ms(self) -> Option<u64> {
         if let Self::Page { since_ms } = self { since_ms } else { None }
     }
 }
@@ -73,19 +73,21 @@ pub struct ListedSubject<'a> {
 
 impl ListedSubject<'_> {
     /// The problem of the subject's health or repair. None is listed while the node starts.
-    fn state_problem(&self) -> Option<&Problem> {
-        let is_own = |problem: &&Problem| problem.subject.as_ref() == Some(&self.subject.name);
-        self.problems.iter().filter(is_own).find(|problem| problem.kind.is_health_or_repair())
+    fn health_or_repair_problem(&self) -> Option<&Problem> {
+        let is_about_subject = |problem: &&Problem| problem.subject.as_ref() == Some(&self.subject.name);
+        self.problems.iter().filter(is_about_subject).find(|problem| problem.kind.is_health_or_repair())
     }
 }
 
 impl SubjectReport {
     /// Queries the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
-    pub async fn collect(reader: ReportAudience, paths: &Paths, listed: ListedSubject<'_>, limit: Duration) -> Self {
-        let gathered = gather::query_sources(reader, paths, listed, limit).await;
-        Self::from_gathered(listed, gathered, listed.state_problem().and_then(Problem::span), None)
+    pub async fn collect(audience: ReportAudience, paths: &Paths, listed: ListedSubject<'_>, limit: Duration) -> Self {
+        let gathered = gather::query_sources(audience, paths, listed, limit).await;
+        Self::from_gathered(listed, gathered, listed.health_or_repair_problem().and_then(Problem::span), None)
     }
 
+    /// Has the status crate decide the response to the `gathered` details. `span` is the outage, and `page` is set if
+    /// the report is for a page.
     fn from_gathered(
         listed: ListedSubject<'_>,
         gathered: GatheredDetails,
@@ -93,19 +95,33 @@ impl SubjectReport {
         page: Option<PageInDelivery<'_>>,
     ) -> Self {
         let ListedSubject { view, problems, subject } = listed;
-        let GatheredDetails { site, details, changes, samples, node_facts } = gathered;
-        let prospect = &repair_prospect(listed, &site);
+        let GatheredDetails { local_setup, details, changes, samples, node_facts } = gathered;
+        let prospect = &repair_prospect(listed, &local_setup);
 
-        let situation =
-            SubjectSituation { view, subject, prospect, problems, site: &site, span, page, now_ms: clock::unix_ms() };
-        Self { node: view.node.clone(), response: respond(situation, Some(&details)), changes, samples, node_facts }
+        let situation = SubjectSituation {
+            view,
+            subject,
+            prospect,
+            problems,
+            setup: &local_setup,
+            span,
+            page,
+            now_ms: clock::unix_ms(),
+        };
+        Self {
+            node: view.node.clone(),
+            response: decide_response(situation, Some(&details)),
+            changes,
+            samples,
+            node_facts,
+        }
     }
 }
 
 /// What will happen to the subject next, as the warden has listed it, or else as the view suggests.
-fn repair_prospect(listed: ListedSubject<'_>, site: &LocalSetup) -> RepairProspect {
-    let from_warden = listed.state_problem().and_then(|problem| problem.prospect.clone());
-    from_warden.unwrap_or_else(|| RepairProspect::from_view(listed.view, listed.subject, site))
+fn repair_prospect(listed: ListedSubject<'_>, local_setup: &LocalSetup) -> RepairProspect {
+    let from_warden = listed.health_or_repair_problem().and_then(|problem| problem.prospect.clone());
+    from_warden.unwrap_or_else(|| RepairProspect::from_view(listed.view, listed.subject, local_setup))
 }
 
 /// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
@@ -114,11 +130,11 @@ pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Change
     let view = client::with_timeout(limit, client::fetch_quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == KindName::K3s).ok_or("it guards no k3s")?;
     let observations = sources::fetch_observations(paths, k3s, limit).await;
-    let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+    let samples: Vec<_> = observations.iter().map(|observation| observation.finding.clone()).collect();
 
-    if findings::agreed_sample(&view, &samples, |_, _| true).is_none() {
-        Err("too few agents answer")
-    } else {
-        Ok(findings::agreed_changes(&view, &observations))
+    let has_quorum_of_answers = findings::agreed_sample(&view, &samples, |_, _| true).is_some();
+    if !has_quorum_of_answers {
+        return Err("too few agents answer");
     }
+    Ok(findings::agreed_changes(&view, &observations))
 }

@@ -12,6 +12,7 @@ const PROTOCOLS: [(&str, State); 2] = [("tcp", State::Listen), ("udp", State::Cl
 /// Large enough for the socket tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;
 
+/// A socket that waits for clients, and the process that holds it.
 pub struct Listener {
     pub protocol: &'static str,
     pub address: SocketAddr,
@@ -82,8 +83,12 @@ fn list_directory(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// The unit that listens on `address`, unless one of the `own` units does.
-pub fn other_holder<'a>(listeners: &'a [Listener], address: SocketAddr, own: &[&str]) -> Option<&'a str> {
+/// The unit that listens on `address`, unless one of `own_units` does.
+pub fn other_unit_listening_on<'a>(
+    listeners: &'a [Listener],
+    address: SocketAddr,
+    own_units: &[&str],
+) -> Option<&'a str> {
     let accepts = |listener: &&Listener| {
         let ip = listener.address.ip();
         let is_wildcard = ip.is_unspecified() && (ip.is_ipv6() || address.is_ipv4());
@@ -91,7 +96,7 @@ pub fn other_holder<'a>(listeners: &'a [Listener], address: SocketAddr, own: &[&
     };
     let holders: Vec<_> =
         listeners.iter().filter(accepts).filter_map(|listener| listener.holder.as_ref()?.unit.as_deref()).collect();
-    if holders.iter().any(|unit| own.contains(unit)) {
+    if holders.iter().any(|unit| own_units.contains(unit)) {
         return None;
     }
     holders.first().copied()
@@ -116,7 +121,7 @@ mod tests {
             holder: Some(HolderProcess { pid: 1, name: String::new(), unit: unit.map(str::to_owned) }),
         });
 
-        let holder = |port| other_holder(&listeners, ([127, 0, 0, 1], port).into(), &["php.service"]);
+        let holder = |port| other_unit_listening_on(&listeners, ([127, 0, 0, 1], port).into(), &["php.service"]);
         assert_eq!([80, 81, 9000, 22, 1].map(holder), [Some("nginx.service"), None, None, None, None]);
     }
 }

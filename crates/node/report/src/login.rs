@@ -11,20 +11,25 @@ use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
-use zeta_bft_settings::platform::{Platform, platform};
+use zeta_bft_settings::platform::{Platform, current_platform};
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_status::site::LocalSetup;
 
 /// The command that logs the persona's CLI in. It is meant for root's shell, or for the operator's under `up`. The
 /// persona can choose no part of it.
-pub(crate) fn login_command(settings: &Settings, site: &LocalSetup, persona: &PersonaId) -> Option<String> {
+pub(crate) fn login_command(settings: &Settings, local_setup: &LocalSetup, persona: &PersonaId) -> Option<String> {
     let words = zeta_bft_harness::login::start_command(settings.personas.get(persona)?)?;
     let login = words.iter().map(|word| shell_quoted(word)).collect::<Vec<_>>().join(" ");
-    if !site.on_systemd {
+    if !local_setup.on_systemd {
         return Some(login);
     }
 
-    Some(runuser_command(&login, site.user(persona.as_str())?, site.unit(persona.as_str())?, platform()))
+    Some(runuser_command(
+        &login,
+        local_setup.user(persona.as_str())?,
+        local_setup.unit(persona.as_str())?,
+        current_platform(),
+    ))
 }
 
 /// Wraps `login` in a command that runs it as `user`. The persona controls its `.profile`, so the command gives it a
@@ -66,7 +71,7 @@ fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Pr
     let how = command.map_or_else(|| "as the persona's user".to_owned(), |command| format!("with `{command}`"));
 
     let login = cli.map_or_else(|| "login".to_owned(), |cli| format!("{} login", cli.name()));
-    let advice = cli.and_then(|cli| preset::adapter(cli).login.end.as_ref()).map(|end| format!(" {}", end.advice));
+    let advice = cli.and_then(|cli| preset::adapter(cli).login.expiry.as_ref()).map(|end| format!(" {}", end.advice));
 
     let text = format!("{persona}'s {login} is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
     let next_step = format!("Log in again {how}.{}", advice.unwrap_or_default());

@@ -70,16 +70,18 @@ pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
         PageCause::UnitFailed => (!settings.node_watch.is_on, "failed units are no longer reported"),
         PageCause::DiskLow | PageCause::DiskReadOnly => {
             let path = topic.reason.as_deref()?;
-            let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores(&mount_unit_name(path));
+            let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores_unit(&mount_unit_name(path));
             return is_ignored.then(|| format!("the disk at {path} is no longer watched"));
         }
-        _ if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) => {
-            (settings.fleet.is_none(), "this node is no longer in a fleet")
+        _ => {
+            if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) {
+                (settings.fleet.is_none(), "this node is no longer in a fleet")
+            } else if PageCause::WARNINGS.contains(&cause) && warnings::problem_kind(cause).is_node_warning() {
+                (settings.k3s.is_empty(), "k3s is no longer guarded")
+            } else {
+                return None;
+            }
         }
-        _ if PageCause::WARNINGS.contains(&cause) && warnings::problem_kind(cause).is_node_warning() => {
-            (settings.k3s.is_empty(), "k3s is no longer guarded")
-        }
-        _ => return None,
     };
     is_removed.then(|| text.to_owned())
 }
@@ -124,6 +126,7 @@ pub async fn complete_page_line(paths: &Paths, notice: &Notice, limit: Duration)
     format!("{node}{}", complete_page(paths, notice, limit).await)
 }
 
+/// The period that a notice is about: that of its outage, or else the time since its problem or the notice began.
 fn notice_span(notice: &Notice) -> OutageSpan {
     let outage_span = notice.outage.as_ref().and_then(|outage| outage.span());
     outage_span.unwrap_or(OutageSpan::unbroken(notice.since_ms.unwrap_or(notice.started_ms)))
@@ -147,19 +150,19 @@ async fn page_for_ended_fault(
         && let Some(name) = notice.topic.subject.clone()
     {
         let subject = SubjectView { name, ..SubjectView::default() };
-        let site = LocalSetup::read(paths, settings.map(|settings| &*settings.policy));
+        let local_setup = LocalSetup::read(paths, settings.map(|settings| &*settings.policy));
         let receipts = sources::fetch_receipts(paths, &subject, limit).await;
-        let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &site));
+        let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &local_setup));
         fields.extend(tried.map(|tried| PageField::new(LineLabel::Tried.as_str(), tried)));
     }
 
     fields.push(PageField::new(LineLabel::Action.as_str(), Attention::NotNeeded.text()));
 
-    let end = match settings.and_then(|settings| removal_reason(notice, settings)) {
+    let prefix = match settings.and_then(|settings| removal_reason(notice, settings)) {
         Some(removal) => format!("{removal}. Was:"),
         None => "ended before this page was delivered:".to_owned(),
     };
-    let headline = format!("{end} {}", headline(notice));
+    let headline = format!("{prefix} {}", headline(notice));
     PageText { headline, fields, ..PageText::default() }
 }
 
@@ -190,7 +193,7 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
         && let Some(key) = notice.topic.reason.as_deref()
     {
         // The quotes come first, because some destinations cut a long page.
-        text.fields = [log_fields(paths, key).await, text.fields].concat();
+        text.fields = [workload_log_fields(paths, key).await, text.fields].concat();
     }
 
     if cause == PageCause::CrashesOften
@@ -220,7 +223,7 @@ async fn last_crash_field(
 }
 
 /// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.
-async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<PageField> {
+async fn workload_log_fields(paths: &Paths, warning_key: &str) -> Vec<PageField> {
     let field = |(workload, line): (String, String)| {
         let source = if workload == warning_key {
             String::new()
@@ -246,7 +249,7 @@ async fn await_finding(
     let is_from_rule = matches!(cause, PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside);
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
-    let reader = ReportAudience::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
+    let audience = ReportAudience::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
 
     loop {
         let overview = client::with_timeout(limit, client::fetch_overview(paths)).await.unwrap_or_default();
@@ -254,20 +257,22 @@ async fn await_finding(
         let Some(subject) = overview.view.subjects.iter().find(is_paged) else { return (overview, None) };
 
         let listed = ListedSubject { view: &overview.view, problems: &overview.problems, subject };
-        let gathered = gather::query_sources(reader, paths, listed, limit).await;
+        let gathered = gather::query_sources(audience, paths, listed, limit).await;
         let is_fault = gathered.details.finding.as_ref().is_some_and(|finding| finding.is_fault);
 
         // The subject may have come and gone again while the page waited.
-        let span = listed.state_problem().and_then(Problem::span).filter(|span| span.earlier.is_some());
+        let span =
+            listed.health_or_repair_problem().and_then(Problem::span).filter(|span| span.earlier_spells.is_some());
         let page = PageInDelivery { cause, outage: notice.outage.as_ref() };
         let report = SubjectReport::from_gathered(listed, gathered, span.or(Some(notice_span(notice))), Some(page));
 
         let names_cause = report.response.next_step.finding.is_some()
             && (is_fault || cause != PageCause::Environment)
-            && !findings::is_in_transition(&overview.view, &report.samples);
+            && !findings::is_k3s_starting_or_stopping(&overview.view, &report.samples);
+        // Waiting can help only a page that a k3s rule has raised and that is not explained yet.
         let is_final = !is_from_rule
             || subject.kind != KindName::K3s
-            || listed.state_problem().is_some_and(|problem| problem.is_explained);
+            || listed.health_or_repair_problem().is_some_and(|problem| problem.is_explained_by_warden);
         if is_final || names_cause || clock::now() >= deadline {
             return (overview, Some(report));
         }

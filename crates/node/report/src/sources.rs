@@ -18,7 +18,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::systemd::sample_unit;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::advice::observation::Observation;
-use zeta_bft_net::grpc::inspector::connect_inspector;
+use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_paging::error_digests::{self, ErrorDigest};
 use zeta_bft_status::response::details::{self, TickDetails};
@@ -30,7 +30,7 @@ const CRASH_READER_LIMIT: Duration = Duration::from_secs(8);
 /// The subject's recent receipts, oldest first.
 pub(super) async fn fetch_receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
     let request = ExplainRequest { about: subject.name.clone() };
-    let explain = async { connect_inspector(&paths.inspect_socket()).await?.explain(request).await.ok() };
+    let explain = async { connect_inspect_service(&paths.inspect_socket()).await?.explain(request).await.ok() };
     let answer = with_timeout(limit, explain).await?;
     Some(answer.into_inner().receipts)
 }
@@ -38,7 +38,7 @@ pub(super) async fn fetch_receipts(paths: &Paths, subject: &SubjectView, limit: 
 /// Asks a persona's wrapper about its ticks. `None` for any other subject, or if the wrapper does not answer. For a
 /// page, also saves a digest of the error line for the warden.
 pub(super) async fn read_ticks(
-    reader: ReportAudience,
+    audience: ReportAudience,
     paths: &Paths,
     subject: &SubjectView,
     limit: Duration,
@@ -53,7 +53,7 @@ pub(super) async fn read_ticks(
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
     let error_line = response.error_line.as_deref().map(untrusted::safe_line);
-    if matches!(reader, ReportAudience::Page { .. })
+    if matches!(audience, ReportAudience::Page { .. })
         && let Some(line) = error_line.as_deref()
     {
         save_error_digest(paths, subject, line, read_ns);
@@ -94,7 +94,7 @@ pub(super) async fn fetch_observations(paths: &Paths, subject: &SubjectView, lim
         let socket = paths.agent_socket(&persona);
         let request = ExplainRequest { about: subject.name.clone() };
         requests.spawn(with_timeout(limit, async move {
-            let entries = connect_inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
+            let entries = connect_inspect_service(&socket).await?.explain(request).await.ok()?.into_inner().looks;
             let mut observation = Observation::decode(entries)?;
             // Trust the socket for the author, not the reply.
             observation.finding.persona = persona.to_string();
@@ -108,7 +108,7 @@ pub(super) async fn fetch_observations(paths: &Paths, subject: &SubjectView, lim
 }
 
 /// How a subject that is down has ended, according to its service manager.
-pub(super) async fn last_exit(
+pub(super) async fn read_last_exit(
     paths: &Paths,
     policy: &Policy,
     subject: &SubjectView,
@@ -125,7 +125,7 @@ pub(super) async fn last_exit(
 /// How the subject's run ended. If it runs again, that is its last run that failed. The page unit also leaves a digest
 /// of a plain unit's error line for the warden.
 pub(super) async fn read_crash(
-    reader: ReportAudience,
+    audience: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
     limit: Duration,
@@ -133,10 +133,16 @@ pub(super) async fn read_crash(
     if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return None;
     }
+    // If the subject runs again, name no invocation, which selects the last run that failed.
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
-    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: false };
+    let run = RunQuery {
+        subject: subject.name.clone(),
+        invocation,
+        since_ms: audience.paged_outage_start_ms(),
+        is_running: false,
+    };
 
-    match reader {
+    match audience {
         ReportAudience::Operator => with_timeout(limit, crash::read_details(settings, &run)).await,
         ReportAudience::Page { .. } => {
             let read_ns = clock::now().as_nanos();
@@ -155,15 +161,20 @@ pub(super) async fn read_crash(
 
 /// Reads the errors that a service has logged in its current run. This is for a service that runs but fails its probe.
 pub(super) async fn read_running_errors(
-    reader: ReportAudience,
+    audience: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
     limit: Duration,
 ) -> Option<CrashDetails> {
     let invocation = Some(subject.incarnation.clone());
-    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: true };
+    let run = RunQuery {
+        subject: subject.name.clone(),
+        invocation,
+        since_ms: audience.paged_outage_start_ms(),
+        is_running: true,
+    };
 
-    match reader {
+    match audience {
         ReportAudience::Operator if ServiceManager::for_paths(&settings.paths) != ServiceManager::Up => {
             with_timeout(limit, crash::read_details(settings, &run)).await
         }
@@ -176,12 +187,17 @@ pub(super) async fn read_running_errors(
 
 /// For a page: the last errors of the workloads that a warning is about.
 pub(super) async fn workload_errors(paths: &Paths, warning_key: &str) -> BTreeMap<String, String> {
-    let paged = WorkloadQuery { warning_key: warning_key.to_owned() };
-    with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_workloads(paths, &paged)).await.unwrap_or_default()
+    let query = WorkloadQuery { warning_key: warning_key.to_owned() };
+    with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_workloads(paths, &query)).await.unwrap_or_default()
 }
 
 /// When the unit of a subject without a process went down, in Unix milliseconds.
-pub(super) async fn down_since(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> Option<u64> {
+pub(super) async fn subject_down_since(
+    paths: &Paths,
+    policy: &Policy,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<u64> {
     if subject.pid.is_some() {
         return None;
     }

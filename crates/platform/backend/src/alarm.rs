@@ -12,11 +12,12 @@ use tokio::io::unix::AsyncFd;
 use zeta_bft_host::clock;
 use zeta_bft_policy::types::Timestamp;
 
+/// A one-shot timer on `CLOCK_BOOTTIME` that wakes the process only once for each wait.
 #[derive(Debug)]
 pub struct Alarm {
     /// `None` if no timerfd could be created. Tokio's timer is then used instead.
     timer: Option<AsyncFd<OwnedFd>>,
-    set_for: Option<Timestamp>,
+    armed_for: Option<Timestamp>,
 }
 
 impl Alarm {
@@ -28,15 +29,15 @@ impl Alarm {
             rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
         Self {
             timer: timer.ok().and_then(|timer| AsyncFd::with_interest(timer, Interest::READABLE).ok()),
-            set_for: None,
+            armed_for: None,
         }
     }
 
-    /// Returns when [`clock::now`] has reached `at`. Cancel safe.
-    pub async fn sleep_until(&mut self, at: Timestamp) {
-        while clock::now() < at {
-            if self.wait_on_timerfd(at).await.is_err() {
-                tokio::time::sleep(at.saturating_since(clock::now())).await;
+    /// Returns when [`clock::now`] has reached `deadline`. Cancel safe.
+    pub async fn sleep_until(&mut self, deadline: Timestamp) {
+        while clock::now() < deadline {
+            if self.wait_on_timerfd(deadline).await.is_err() {
+                tokio::time::sleep(deadline.saturating_since(clock::now())).await;
             }
         }
     }
@@ -46,13 +47,15 @@ impl Alarm {
         self.sleep_until(clock::now().next_multiple_of(period)).await;
     }
 
-    async fn wait_on_timerfd(&mut self, at: Timestamp) -> io::Result<()> {
+    /// Arms the timerfd for `deadline`, unless it is already armed for that time, and waits until it fires. Fails if
+    /// there is no timerfd.
+    async fn wait_on_timerfd(&mut self, deadline: Timestamp) -> io::Result<()> {
         let timer = self.timer.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        if self.set_for != Some(at) {
-            let it_value = Duration::from_nanos(at.as_nanos()).try_into().map_err(io::Error::other)?;
+        if self.armed_for != Some(deadline) {
+            let it_value = Duration::from_nanos(deadline.as_nanos()).try_into().map_err(io::Error::other)?;
             let once = Itimerspec { it_value, it_interval: Timespec::default() };
             rustix::time::timerfd_settime(timer, TimerfdTimerFlags::ABSTIME, &once)?;
-            self.set_for = Some(at);
+            self.armed_for = Some(deadline);
         }
         timer.readable().await?.clear_ready();
         Ok(())

@@ -19,10 +19,11 @@ pub(crate) fn read_thread(directory: &Path) -> Option<(char, CpuReading)> {
     let stat = Stat::from_file(directory.join("stat")).ok()?;
     let times = Schedstat::from_file(directory.join("schedstat")).ok()?;
     let [ran, waited] = [times.sum_exec_runtime, times.run_delay].map(Duration::from_nanos);
-    Some((stat.state, CpuReading { standing: scheduler_standing(&stat)?, ran, waited }))
+    Some((stat.state, CpuReading { standing: scheduler_state(&stat)?, ran, waited }))
 }
 
-fn scheduler_standing(stat: &Stat) -> Option<SchedulerState> {
+/// Classifies the thread's state letter, as in proc_pid_stat(5). Returns `None` for an unknown letter.
+fn scheduler_state(stat: &Stat) -> Option<SchedulerState> {
     match stat.state {
         'R' => Some(SchedulerState::Runnable),
         'D' => Some(SchedulerState::Blocked),
@@ -38,7 +39,7 @@ mod tests {
 
     fn standing_of(name: &[u8], state: char) -> Option<SchedulerState> {
         let line = [b"7 (", name, format!(") {state}{}\n", " 1".repeat(49)).as_bytes()].concat();
-        scheduler_standing(&Stat::from_read(line.as_slice()).unwrap())
+        scheduler_state(&Stat::from_read(line.as_slice()).unwrap())
     }
 
     #[test]

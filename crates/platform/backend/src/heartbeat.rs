@@ -45,10 +45,11 @@ impl HeartbeatSender {
         sender
     }
 
-    async fn accept_connections(self, listener: UnixListener, uid: u32) {
+    /// Accepts connections for ever, and keeps the newest one from the user `page_uid`. Other callers are dropped.
+    async fn accept_connections(self, listener: UnixListener, page_uid: u32) {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) if stream.peer_cred().is_ok_and(|caller| caller.uid() == uid) => {
+                Ok((stream, _)) if stream.peer_cred().is_ok_and(|caller| caller.uid() == page_uid) => {
                     *self.0.lock().await = Some(BufReader::new(stream));
                 }
                 _ => tokio::time::sleep(ACCEPT_PAUSE).await,
@@ -62,7 +63,7 @@ impl HeartbeatSender {
     /// A heartbeat must stop if pages could not be sent, so `may_page` tests that first.
     pub async fn send(&self, may_page: impl Future<Output = bool>) -> Option<Result<(), BackendError>> {
         let mut slot = self.0.lock().await;
-        let mut stream = slot.take().filter(is_open)?;
+        let mut stream = slot.take().filter(is_connected)?;
         if !may_page.await {
             *slot = Some(stream);
             return None;
@@ -82,6 +83,6 @@ impl HeartbeatSender {
 }
 
 /// Whether the other end is still connected. It writes only when asked, so a read on an open connection would block.
-fn is_open(stream: &BufReader<UnixStream>) -> bool {
+fn is_connected(stream: &BufReader<UnixStream>) -> bool {
     stream.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }

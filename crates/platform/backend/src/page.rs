@@ -25,6 +25,7 @@ const SOCKET_LIMIT: Duration = Duration::from_secs(10);
 /// unit exits.
 const KEPT_FAILURES: usize = 32;
 
+/// An alert for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Page {
@@ -68,7 +69,7 @@ pub fn read_page_bytes(path: &Path) -> io::Result<Vec<u8>> {
         warden.set_read_timeout(Some(SOCKET_LIMIT))?;
         Box::new(warden)
     } else {
-        Box::new(files::open_plain(path)?)
+        Box::new(files::open_no_follow(path)?)
     };
 
     let mut bytes = Vec::new();
@@ -100,7 +101,7 @@ fn failures_directory(paths: &Paths) -> PathBuf {
 
 /// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
 /// sends pages. It also removes old failure files, because the warden has no permission to delete them.
-pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
+pub fn write_failure(paths: &Paths, page_number: &str, reason: &str) -> io::Result<()> {
     let mut earlier: Vec<_> =
         std::fs::read_dir(failures_directory(paths))?.flatten().map(|entry| entry.path()).collect();
     earlier.sort();
@@ -108,18 +109,18 @@ pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
         let _ = std::fs::remove_file(old);
     }
 
-    let file = failures_directory(paths).join(number);
-    std::fs::write(&file, why)?;
+    let file = failures_directory(paths).join(page_number);
+    std::fs::write(&file, reason)?;
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
 }
 
 /// Reads the saved failure reason. The page command can write this file too, so its content is untrusted.
-pub(crate) fn read_failure(paths: &Paths, number: &str) -> Option<String> {
-    let file = files::open_plain(&failures_directory(paths).join(number)).ok()?;
+pub(crate) fn read_failure(paths: &Paths, page_number: &str) -> Option<String> {
+    let file = files::open_no_follow(&failures_directory(paths).join(page_number)).ok()?;
     let bytes = files::read_limited(file, 4096).ok()?;
 
-    let why = untrusted::safe_line(&String::from_utf8_lossy(&bytes));
-    if why.is_empty() { None } else { Some(why) }
+    let reason = untrusted::safe_line(&String::from_utf8_lossy(&bytes));
+    if reason.is_empty() { None } else { Some(reason) }
 }
 
 #[cfg(test)]

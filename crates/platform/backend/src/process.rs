@@ -59,6 +59,7 @@ impl ProcessBackend {
         Self { runbooks, ..self }
     }
 
+    /// Asks `up` to run or undo the runbook that `step` names, and waits for the result.
     async fn run_runbook(&self, permit: &ActionPermit, step: RunbookStep) -> Result<ActReport, BackendError> {
         let unknown = || BackendError::Untouched(format!("the configuration has no runbook {}", step.index));
         let runbook = self.runbooks.get(step.index).ok_or_else(unknown)?.clone();
@@ -71,7 +72,8 @@ impl ProcessBackend {
         }
     }
 
-    /// Sends a request that changes something. If it cannot be sent, nothing was changed.
+    /// Sends a request that changes something, and waits for the reply. If the request cannot be sent, the error is
+    /// [`BackendError::Untouched`], because nothing was changed.
     async fn request_action<T: DeserializeOwned>(&self, request: &impl serde::Serialize) -> Result<T, BackendError> {
         let stream = self.send_request(request).await.map_err(|error| BackendError::Untouched(error.to_string()))?;
         self.read_reply(stream).await
@@ -85,6 +87,7 @@ impl ProcessBackend {
         }
     }
 
+    /// Reads one reply from `up`. A closed or broken connection means that `up` is unreachable.
     async fn read_reply<T: DeserializeOwned>(&self, mut stream: BufReader<UnixStream>) -> Result<T, BackendError> {
         match socket::read_line::<T, _>(&mut stream).await {
             Ok(Some(answer)) => Ok(answer),
@@ -197,7 +200,8 @@ async fn watch_units(backend: ProcessBackend, events: mpsc::Sender<BackendEvent>
     }
 }
 
-/// Forwards events from one connection until it closes or the receiver is dropped.
+/// Subscribes to `up`'s unit states, and forwards those of the backend's subjects until the connection closes or the
+/// receiver is dropped. A subject that is missing from the full list is reported with an unknown state.
 async fn forward_events(
     backend: &ProcessBackend,
     events: &mpsc::Sender<BackendEvent>,

@@ -45,7 +45,7 @@ pub enum ProcessCondition {
     /// One thread has stayed in uninterruptible sleep, as it does on a dead disk or network mount.
     Stuck,
     /// The service could not run, because it waited for a CPU or for the disk.
-    Kept(SilenceExcuse),
+    CouldNotRun(SilenceExcuse),
 }
 
 /// Compares each sample of a service with the one before. Start a new one whenever the service answers or restarts.
@@ -63,34 +63,46 @@ struct ThreadSample {
 }
 
 impl StarvationDetector {
-    /// Samples the service. The first call cannot find it starved.
+    /// Samples the service's threads, and returns its condition since the previous sample. The first call has nothing
+    /// to compare with, so it cannot find the service starved.
     pub async fn observe(&mut self, service: ServiceProcesses) -> ProcessCondition {
         // Read on another thread, because a read of `/proc` can block on a lock that the hung process holds.
         let sample = tokio::task::spawn_blocking(move || ThreadSample::read(&service)).await;
         sample.map_or(ProcessCondition::Running, |sample| self.compare_with_last(sample))
     }
 
+    /// Judges the service by the change since the previous sample, and keeps `sample` for the next call. Within
+    /// [`MIN_PERIOD`] of the previous sample, it repeats the previous result, unless the service has stopped.
     fn compare_with_last(&mut self, sample: ThreadSample) -> ProcessCondition {
-        let found = match &self.last {
-            _ if sample.is_stopped => ProcessCondition::Stopped,
-            None => ProcessCondition::Running,
-            Some((last, found)) if sample.at < last.at + MIN_PERIOD => return *found,
-            Some((last, _)) if sample.is_stuck_since(last) => ProcessCondition::Stuck,
-            Some((last, _)) => sample.obstacle_since(last).map_or(ProcessCondition::Running, ProcessCondition::Kept),
+        let condition = if sample.is_stopped {
+            ProcessCondition::Stopped
+        } else if let Some((last, last_condition)) = &self.last {
+            if sample.at < last.at + MIN_PERIOD {
+                return *last_condition;
+            }
+            if sample.is_stuck_since(last) {
+                ProcessCondition::Stuck
+            } else {
+                sample.starvation_since(last).map_or(ProcessCondition::Running, ProcessCondition::CouldNotRun)
+            }
+        } else {
+            ProcessCondition::Running
         };
 
-        self.last = Some((sample, found));
-        found
+        self.last = Some((sample, condition));
+        condition
     }
 }
 
 impl ThreadSample {
+    /// Reads the scheduler statistics of the service's threads, up to [`MAX_THREADS`]. The service counts as stopped if
+    /// its main process, or every process of its units, has exited, or if a signal has stopped a thread (state `T`).
     fn read(service: &ServiceProcesses) -> Self {
         let mut processes = match service {
             ServiceProcesses::Main(pid) => VecDeque::from([*pid]),
             ServiceProcesses::Units(units) => processes_in_units(units),
         };
-        let is_stopped = processes.iter().all(|pid| is_gone(*pid));
+        let is_stopped = processes.iter().all(|pid| has_exited(*pid));
         let mut sample = Self { at: clock::now(), is_stopped, threads: BTreeMap::new() };
 
         while let Some(pid) = processes.pop_front() {
@@ -118,21 +130,23 @@ impl ThreadSample {
         self.blocked_threads().any(|(thread, now)| earlier.threads.get(thread) == Some(now))
     }
 
-    /// What has kept the service from running since the `earlier` sample, if anything.
-    fn obstacle_since(&self, earlier: &Self) -> Option<SilenceExcuse> {
-        let time = self.at.saturating_since(earlier.at);
+    /// What has kept the service from running since the `earlier` sample, if anything: one thread could not run, the
+    /// threads' waits for a CPU add up to the whole time, or some thread waited for the disk at both samples.
+    fn starvation_since(&self, earlier: &Self) -> Option<SilenceExcuse> {
+        let elapsed = self.at.saturating_since(earlier.at);
         let pairs = || self.threads.iter().filter_map(|(thread, now)| Some((*earlier.threads.get(thread)?, *now)));
 
-        let single_thread = pairs().find_map(|(before, now)| {
+        let single_thread_excuse = pairs().find_map(|(before, now)| {
+            // A thread that was asleep at the first sample may just have woken up, so only its waits count.
             let standing = if before.standing == SchedulerState::Still { SchedulerState::Still } else { now.standing };
-            CpuReading { standing, ..now }.kept_since(before, time)
+            CpuReading { standing, ..now }.kept_since(before, elapsed)
         });
         let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
         let waits_for_disk = [earlier, self].iter().all(|sample| sample.blocked_threads().next().is_some());
 
-        if single_thread.is_some() {
-            single_thread
-        } else if waited >= time {
+        if single_thread_excuse.is_some() {
+            single_thread_excuse
+        } else if waited >= elapsed {
             Some(SilenceExcuse::Starved)
         } else if waits_for_disk {
             Some(SilenceExcuse::Blocked)
@@ -153,7 +167,7 @@ fn processes_in_units(units: &[String]) -> VecDeque<u32> {
 }
 
 /// Whether the process has exited. A process that `hidepid=` only hides from this user does not count as gone.
-fn is_gone(pid: u32) -> bool {
+fn has_exited(pid: u32) -> bool {
     let is_zombie =
         Stat::from_file(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.state == 'Z' && stat.num_threads == 1);
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
@@ -168,7 +182,7 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
     use std::process::{Command, Stdio};
 
-    const STARVED: ProcessCondition = ProcessCondition::Kept(SilenceExcuse::Starved);
+    const STARVED: ProcessCondition = ProcessCondition::CouldNotRun(SilenceExcuse::Starved);
 
     /// A thread's standing at two samples that are 4 s apart, and the milliseconds that it ran and waited in between.
     type Thread = (SchedulerState, SchedulerState, u64, u64);
@@ -201,11 +215,15 @@ mod tests {
             ("a worker that never gets a CPU", vec![idle, (Runnable, Runnable, 0, 0)], STARVED),
             ("a worker that waits half of the time", vec![idle, (Still, Still, 100, 2000)], STARVED),
             ("a pool that passes its work around", vec![(Still, Still, 20, 500); 8], STARVED),
-            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], ProcessCondition::Kept(SilenceExcuse::Blocked)),
+            (
+                "a slow disk",
+                vec![idle, (Blocked, Blocked, 10, 0)],
+                ProcessCondition::CouldNotRun(SilenceExcuse::Blocked),
+            ),
             (
                 "a pool that takes turns at the disk",
                 vec![(Blocked, Still, 10, 0), (Still, Blocked, 10, 0)],
-                ProcessCondition::Kept(SilenceExcuse::Blocked),
+                ProcessCondition::CouldNotRun(SilenceExcuse::Blocked),
             ),
             ("a dead mount", vec![idle, (Blocked, Blocked, 0, 0)], ProcessCondition::Stuck),
             ("a deadlock with one write to its log", vec![idle, (Still, Blocked, 1, 0)], ProcessCondition::Running),

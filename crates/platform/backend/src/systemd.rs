@@ -57,21 +57,21 @@ impl SystemdBackend {
 
     /// Writes `content` to a page file and runs the systemd unit that sends the page.
     pub async fn send_page(&self, content: &[u8]) -> Result<(), BackendError> {
-        let live = self.client.wait_for_connection(CONNECT_LIMIT).await?;
-        pages::send(&live, &self.paths, content).await
+        let connection = self.client.wait_for_connection(CONNECT_LIMIT).await?;
+        pages::send(&connection, &self.paths, content).await
     }
 
     /// Whether systemd would start a page unit. Call this only while `zeta-bft-page@warden.service` runs.
     pub async fn may_send_pages(&self) -> bool {
-        let Ok(live) = self.client.connection() else { return false };
-        pages::may_start_page_unit(&live).await
+        let Ok(connection) = self.client.connection() else { return false };
+        pages::may_start_page_unit(&connection).await
     }
 }
 
-/// Builds the request that asks the executor to perform a permitted action. `policy` is the warden's policy digest.
-pub fn action_request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
+/// Builds the request that asks the executor to perform a permitted action. The digest is that of the warden's policy.
+pub fn action_request_for(permit: &ActionPermit, policy_digest: Digest) -> ActionRequest {
     ActionRequest {
-        policy,
+        policy: policy_digest,
         subject: permit.subject().clone(),
         step: permit.step(),
         run: permit.incarnation(),
@@ -87,11 +87,11 @@ impl Backend for SystemdBackend {
             let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
             let mut wanted = UnitToWatch::new(name, &subject.unit, is_persona, subject.ladder.iter());
             let runbook_units = self.runbook_units.iter().filter(|(subject, _)| subject == name);
-            wanted.rungs.extend(runbook_units.map(|(_, unit)| unit.clone()));
-            wanted.stopped = saved.as_ref().and_then(|saved| saved.stopped_invocation(name));
+            wanted.repair_step_units.extend(runbook_units.map(|(_, unit)| unit.clone()));
+            wanted.stopped_invocation = saved.as_ref().and_then(|saved| saved.stopped_invocation(name));
             wanted.ending = saved.as_ref().and_then(|saved| saved.saved_ending(name));
 
-            let is_configured = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
+            let is_configured = subject.written_keys.exit0 || subject.exit_zero == ExitZero::Fault;
             let exit_zero = is_configured.then_some(subject.exit_zero);
             wanted.expected = UnitExpectations { exit_zero };
             wanted

@@ -9,20 +9,20 @@ use zeta_bft_policy::types::Timestamp;
 /// Feeds systemd's watchdog from one task, so that systemd notices if that task hangs.
 #[derive(Debug)]
 pub struct Watchdog {
-    every: Option<Duration>,
+    feed_interval: Option<Duration>,
     fed_at: Timestamp,
 }
 
 impl Watchdog {
     /// Reads systemd's watchdog timeout (`WatchdogSec=`). If none is set, [`Self::feed`] does nothing.
     pub fn begin() -> Self {
-        Self { every: sd_notify::watchdog_enabled().map(|limit| limit / 3), fed_at: clock::now() }
+        Self { feed_interval: sd_notify::watchdog_enabled().map(|limit| limit / 3), fed_at: clock::now() }
     }
 
     /// Notifies systemd, at most three times per watchdog interval.
     pub fn feed(&mut self) {
         let now = clock::now();
-        if self.every.is_some_and(|every| now.saturating_since(self.fed_at) >= every) {
+        if self.feed_interval.is_some_and(|feed_interval| now.saturating_since(self.fed_at) >= feed_interval) {
             self.fed_at = now;
             notify(&[NotifyState::Watchdog]);
         }

@@ -17,11 +17,11 @@ macro_rules! complain {
 
 /// Prints to standard output. A closed pipe is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {
-    print_to_reader(text).map(drop)
+    print_if_open(text).map(drop)
 }
 
-/// Like [`print()`], but returns false if the pipe is closed.
-pub fn print_to_reader(text: &str) -> Result<bool, Failure> {
+/// Prints to standard output. Returns false if the reader has closed the pipe.
+pub fn print_if_open(text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -31,8 +31,8 @@ pub fn print_to_reader(text: &str) -> Result<bool, Failure> {
 }
 
 /// Prints a progress line. Write errors are ignored, so that the work continues.
-pub fn say(mut to: impl std::io::Write, line: std::fmt::Arguments<'_>) {
-    let _ = to.write_fmt(format_args!("{line}\n"));
+pub fn say(mut writer: impl std::io::Write, line: std::fmt::Arguments<'_>) {
+    let _ = writer.write_fmt(format_args!("{line}\n"));
 }
 
 /// Serialises a value as one line of JSON that is safe to print on a terminal.
@@ -51,6 +51,6 @@ pub fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
 }
 
 /// Replaces control characters, so that untrusted text is safe to print on a terminal.
-pub fn plain(text: &str) -> String {
+pub fn replace_controls(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -46,7 +46,7 @@ impl Terminal {
     pub const PIPE: Self = Self { width: None, colour: false };
 
     /// A terminal of this width, without colour.
-    pub const fn plain(width: usize) -> Self {
+    pub const fn without_colour(width: usize) -> Self {
         Self { width: Some(width), colour: false }
     }
 
@@ -77,7 +77,7 @@ impl Terminal {
 
     /// The text that `--watch` prints before each view: a clear-screen sequence, a newline on a dumb terminal, or
     /// nothing for a pipe or file.
-    pub fn clear_screen(self) -> &'static str {
+    pub fn clear_screen_sequence(self) -> &'static str {
         match self.width {
             None => "",
             Some(_) if std::env::var_os("TERM").is_some_and(|term| term == "dumb") => "\n",
@@ -85,6 +85,7 @@ impl Terminal {
         }
     }
 
+    /// Colours `text` for `tone` with ANSI escape codes, if this stream has colour.
     pub fn paint(self, tone: Tone, text: &str) -> String {
         let code = match tone {
             Tone::Good => "32",
@@ -105,7 +106,7 @@ impl Terminal {
 
     /// Wraps each line of `text`. Continuation lines are indented two columns more than the original line.
     pub fn wrap_lines(self, text: &str) -> String {
-        self.wrap_lines_with(text, |line| indent_of(line) + 2)
+        self.wrap_lines_with(text, |line| indent_width(line) + 2)
     }
 
     /// Wraps each line of `text`. `indent` returns the column at which a wrapped line continues.
@@ -113,7 +114,8 @@ impl Terminal {
         text.split('\n').map(|line| self.wrap(line, indent(line))).collect::<Vec<_>>().join("\n")
     }
 
-    /// Wraps one line at spaces. Never splits a word or a backquoted command, however long, so both can be copied.
+    /// Wraps one line at spaces, and indents its continuation lines by up to `indent` columns. Never splits a word or a
+    /// backquoted command, however long, so both can be copied.
     pub fn wrap(self, line: &str, indent: usize) -> String {
         let width = match self.width {
             Some(width) if width_of(line) > width => width,
@@ -159,17 +161,17 @@ impl Terminal {
         let widths = column_widths(rows);
 
         let mut tables = Vec::new();
-        for part in self.split_columns(&widths, split_at) {
+        for columns in self.split_columns(&widths, split_at) {
             let mut text = String::new();
             for (index, row) in rows.iter().enumerate() {
                 let cell = |column: &usize| {
                     let cell = row.get(*column).map_or("", String::as_str);
-                    let padding = if Some(column) == part.last() { 0 } else { widths[*column] - width_of(cell) };
+                    let padding = if Some(column) == columns.last() { 0 } else { widths[*column] - width_of(cell) };
                     let cell = if index > 0 && *column > 0 { self.paint_status_word(cell) } else { cell.to_owned() };
                     format!("{cell}{:padding$}", "")
                 };
 
-                let line = part.iter().map(cell).collect::<Vec<_>>().join(COLUMN_GAP);
+                let line = columns.iter().map(cell).collect::<Vec<_>>().join(COLUMN_GAP);
                 let line = self.wrap(line.trim_end(), widths[0] + COLUMN_GAP.len());
                 let line = if index == 0 { self.paint(Tone::Heading, &line) } else { line };
                 text += &line;
@@ -181,6 +183,7 @@ impl Terminal {
         tables.join("\n")
     }
 
+    /// Whether columns of these widths, with a gap between each two, fit the terminal. Anything fits a pipe.
     fn fits_columns(self, widths: impl Iterator<Item = usize>) -> bool {
         let needed: usize = widths.map(|width| width + COLUMN_GAP.len()).sum();
         self.width.is_none_or(|width| needed <= width + COLUMN_GAP.len())
@@ -194,27 +197,28 @@ impl Terminal {
             return if all.is_empty() { Vec::new() } else { vec![all] };
         }
 
-        let mut parts = Vec::new();
-        let mut part = vec![0];
+        let mut groups = Vec::new();
+        let mut group = vec![0];
         for column in 1..widths.len() {
-            let starts_new_part = Some(column) == split_at || !fits(&[&part[..], &[column]].concat());
-            if part.len() > 1 && starts_new_part {
-                parts.push(std::mem::replace(&mut part, vec![0]));
+            let starts_new_group = Some(column) == split_at || !fits(&[&group[..], &[column]].concat());
+            if group.len() > 1 && starts_new_group {
+                groups.push(std::mem::replace(&mut group, vec![0]));
             }
-            part.push(column);
+            group.push(column);
         }
-        parts.push(part);
-        parts
+        groups.push(group);
+        groups
     }
 }
 
+/// The display width of each column's widest cell.
 fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widest = |column| rows.iter().filter_map(|row| row.get(column)).map(|cell: &String| width_of(cell)).max();
     (0..columns).map(|column| widest(column).unwrap_or(0)).collect()
 }
 
-pub fn indent_of(line: &str) -> usize {
+pub fn indent_width(line: &str) -> usize {
     line.len() - line.trim_start_matches(' ').len()
 }
 
@@ -224,7 +228,7 @@ fn split_words(line: &str) -> Vec<&str> {
     let mut rest = line.trim_end_matches(' ');
     while !rest.is_empty() {
         let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
-        let mut end = word_end(indent_of(rest));
+        let mut end = word_end(indent_width(rest));
         // Quoted output may have a stray backquote, which must not pair with the one that opens a command.
         if rest[..end].matches('`').count() % 2 == 1
             && let Some(next) = rest[end..].find('`').map(|at| end + at)

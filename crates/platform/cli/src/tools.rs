@@ -30,15 +30,15 @@ impl CommandError {
 /// keeps running.
 pub async fn run_tool(program: &str, args: &[&str]) -> Result<String, CommandError> {
     let error = match capture(Command::new(program).args(args), TIME_LIMIT).await {
-        Ok(done) if done.status.success() => return Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
-        Ok(done) => ToolError::failed(&done),
+        Ok(output) if output.status.success() => return Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(output) => ToolError::from_output(&output),
         Err(error) => error,
     };
     Err(CommandError::new(format!("{program} {}", args.join(" ")), error))
 }
 
 /// Reads a unit's properties with `systemctl show`. The unit may be changing, so this waits as long as [`run_tool`].
-pub async fn unit_properties(unit: &str, properties: &str) -> Result<ShownProperties, CommandError> {
+pub async fn read_unit_properties(unit: &str, properties: &str) -> Result<ShownProperties, CommandError> {
     let shown = systemctl::show(&[unit], properties, TIME_LIMIT).await;
     shown.map_err(|error| CommandError::new(format!("systemctl show {unit}"), error))
 }

@@ -26,11 +26,11 @@ pub fn since_unix_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Returns the current time plus `after`, on Tokio's clock. Use it for I/O timeouts, never for protocol rules.
+/// Returns the current time plus `delay`, on Tokio's clock. Use it for I/O timeouts, never for protocol rules.
 #[cfg(feature = "node")]
 #[allow(clippy::disallowed_methods)]
-pub fn deadline(after: Duration) -> tokio::time::Instant {
-    tokio::time::Instant::now() + after
+pub fn deadline(delay: Duration) -> tokio::time::Instant {
+    tokio::time::Instant::now() + delay
 }
 
 /// Whether a [`deadline`] has passed.

@@ -1,7 +1,7 @@
 //! Detects that the configuration may have changed. It compares only metadata, because even an idle daemon polls.
 
 use crate::clock;
-use crate::paths::{Paths, last_valid_config, root_policy};
+use crate::paths::{Paths, last_valid_config_path, root_policy_path};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -13,7 +13,7 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// The files that decide which configuration is in force, sorted.
 pub fn input_files(paths: &Paths) -> Vec<PathBuf> {
-    let mut inputs = vec![paths.roster(), last_valid_config(paths), paths.conf_d(), PathBuf::from("/etc/passwd")];
+    let mut inputs = vec![paths.roster(), last_valid_config_path(paths), paths.conf_d(), PathBuf::from("/etc/passwd")];
     for directory in [paths.config(), &paths.conf_d()] {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
         inputs.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "toml")));
@@ -26,15 +26,15 @@ pub fn input_files(paths: &Paths) -> Vec<PathBuf> {
 /// reading the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigStamp {
-    files: u64,
+    metadata_hash: u64,
     expires: Timestamp,
 }
 
 impl ConfigStamp {
     /// Takes a stamp of the files as they are now. It reads the disk, so it may block.
-    pub fn take(paths: &Paths) -> Self {
-        let files = input_files(paths).into_iter().chain([paths.config().to_owned(), root_policy(paths)]);
-        Self { files: crate::files::metadata_hash(files), expires: clock::now().next_multiple_of(MAX_AGE) }
+    pub fn capture(paths: &Paths) -> Self {
+        let files = input_files(paths).into_iter().chain([paths.config().to_owned(), root_policy_path(paths)]);
+        Self { metadata_hash: crate::files::metadata_hash(files), expires: clock::now().next_multiple_of(MAX_AGE) }
     }
 }
 
@@ -43,13 +43,15 @@ impl ConfigStamp {
 pub struct ConfigChanges(mpsc::Receiver<()>);
 
 impl ConfigChanges {
+    /// Starts a thread that takes a stamp of the configuration files every [`POLL_INTERVAL`], and reports each stamp
+    /// that differs from the previous one.
     pub fn watch(paths: Paths) -> Self {
         let (sender, receiver) = mpsc::channel(1);
         let poll = move || {
             let mut last = None;
             while !sender.is_closed() {
                 std::thread::sleep(POLL_INTERVAL);
-                let stamp = ConfigStamp::take(&paths);
+                let stamp = ConfigStamp::capture(&paths);
                 if last.replace(stamp) != Some(stamp) {
                     // If the channel is full, a change is waiting already.
                     let _ = sender.try_send(());
@@ -81,9 +83,9 @@ mod tests {
         let paths = Paths::below(dir.path());
         fs::create_dir_all(paths.conf_d()).unwrap();
         let changes_stamp = |file: PathBuf, text| {
-            let before = ConfigStamp::take(&paths);
+            let before = ConfigStamp::capture(&paths);
             fs::write(file, text).unwrap();
-            ConfigStamp::take(&paths).files != before.files
+            ConfigStamp::capture(&paths).metadata_hash != before.metadata_hash
         };
 
         assert!(changes_stamp(paths.node_toml(), "f = 1"));

@@ -2,7 +2,7 @@
 //!
 //! * A write goes to a temporary file, which is synced and renamed; then the directory is synced.
 //! * The temporary file is always created fresh, so a symbolic link in its place is never followed.
-//! * Use [`open_plain`] for a path that another user can replace.
+//! * Use [`open_no_follow`] for a path that another user can replace.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -37,25 +37,26 @@ pub fn remove(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// `ELOOP` for a symlink as the last component; `Other` for a pipe, device or directory. Opening a pipe does not block.
-pub fn open_plain(path: &Path) -> io::Result<File> {
-    open_plain_with(OpenOptions::new().read(true), path)
+pub fn open_no_follow(path: &Path) -> io::Result<File> {
+    open_no_follow_with(OpenOptions::new().read(true), path)
 }
 
-/// Like [`open_plain`], with the given options.
-pub fn open_plain_with(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+/// Opens a regular file with `options`. Refuses a symlink as the last component, a pipe, a device or a directory, and
+/// never blocks.
+pub fn open_no_follow_with(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let flags = rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOFOLLOW;
     let flags = i32::try_from(flags.bits()).map_err(io::Error::other)?;
     let file = options.custom_flags(flags).open(path)?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
 }
 
-/// Reads a regular file of at most `limit` bytes, following symbolic links. Pipes and devices are refused.
-pub fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+/// Reads a regular file of at most `max_bytes`, following symbolic links. Pipes and devices are refused.
+pub fn read_regular(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = open_nonblocking(path)?;
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    read_limited(file, limit)
+    read_limited(file, max_bytes)
 }
 
 /// Whether `program`, a name on the `PATH` or an absolute path, is an executable file.
@@ -70,17 +71,19 @@ pub fn is_installed(program: &str) -> bool {
 /// The default size limit, for state files, unit files and other small files.
 pub const SMALL_FILE: u64 = 1024 * 1024;
 
-/// As [`read_regular`], for UTF-8 text.
-pub fn read_text(path: &Path, limit: u64) -> io::Result<String> {
-    String::from_utf8(read_regular(path, limit)?).map_err(|_| io::Error::new(ErrorKind::InvalidData, "not UTF-8 text"))
+/// Reads a regular file of at most `max_bytes` as UTF-8 text, following symbolic links.
+pub fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
+    String::from_utf8(read_regular(path, max_bytes)?)
+        .map_err(|_| io::Error::new(ErrorKind::InvalidData, "not UTF-8 text"))
 }
 
-/// As [`read_regular`], but also reads a pipe that has a writer, as in `/dev/stdin` or `<(command)`.
-pub fn read_regular_or_pipe(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+/// Reads a regular file, or a pipe as in `/dev/stdin` or `<(command)`, of at most `max_bytes`. A pipe that
+/// gives no data is an error.
+pub fn read_regular_or_pipe(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     if path.metadata()?.is_file() {
-        return read_regular(path, limit);
+        return read_regular(path, max_bytes);
     }
-    let bytes = read_limited(open_regular_or_pipe(path)?, limit)?;
+    let bytes = read_limited(open_regular_or_pipe(path)?, max_bytes)?;
     if bytes.is_empty() { Err(io::Error::other("nothing was written to this pipe")) } else { Ok(bytes) }
 }
 
@@ -103,14 +106,17 @@ fn open_nonblocking(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// Reads a whole file. Fails with [`ErrorKind::FileTooLarge`] above `limit` bytes, instead of truncating.
-pub fn read_limited(file: File, limit: u64) -> io::Result<Vec<u8>> {
+/// Reads a whole file. Fails with [`ErrorKind::FileTooLarge`] above `max_bytes`, instead of truncating.
+pub fn read_limited(file: File, max_bytes: u64) -> io::Result<Vec<u8>> {
     use std::io::Read as _;
     let size = file.metadata()?.len();
     let mut bytes = Vec::with_capacity(size.min(64 * 1024) as usize);
     // The size check rejects a huge file without reading it. The limited read covers pipes and growing files.
-    if size > limit || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));
+    if size > max_bytes || file.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
+        return Err(io::Error::new(
+            ErrorKind::FileTooLarge,
+            format!("it is larger than the limit of {max_bytes} bytes"),
+        ));
     }
     Ok(bytes)
 }
@@ -150,7 +156,7 @@ pub fn is_key_or_certificate(path: &Path) -> bool {
 }
 
 /// Whether a small file is empty or has only zeros, as a power cut can leave it. Of a valid key, only one byte is read.
-pub fn is_blank(mut file: File) -> bool {
+pub fn is_empty_or_zeroed(mut file: File) -> bool {
     let mut first = [0];
 
     io::Read::read(&mut file, &mut first).is_ok()
@@ -209,14 +215,14 @@ mod tests {
     fn open_plain_refuses_anything_but_a_regular_file_without_blocking() {
         let (dir, path) = place();
         std::fs::write(&path, "text").unwrap();
-        assert!(open_plain(&path).is_ok());
+        assert!(open_no_follow(&path).is_ok());
         let link = dir.path().join("link");
         let pipe = dir.path().join("pipe");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
         for refused in [&link, &pipe, Path::new("/dev/zero"), dir.path()] {
-            assert!(open_plain(refused).is_err(), "{}", refused.display());
+            assert!(open_no_follow(refused).is_err(), "{}", refused.display());
         }
     }
 

@@ -33,7 +33,8 @@ pub fn select_format(format: LogStyle) {
     FORMAT.get_or_init(|| format);
 }
 
-/// The flag that gives a child process the same log format. `None` if no flag is needed.
+/// The flag that gives a child process the same log format. `None` if no flag is needed: `auto` needs one only to
+/// override an inherited `ZETA_BFT_LOG_FORMAT`.
 pub fn format_flag() -> Option<&'static str> {
     match selected_format() {
         LogStyle::Auto => std::env::var_os("ZETA_BFT_LOG_FORMAT").map(|_| "--log-format=auto"),

@@ -21,8 +21,8 @@ pub struct OutputTail {
 
 impl OutputTail {
     /// Starts reading the pipe in a background task.
-    pub fn collect(from: PipeReader) -> io::Result<Self> {
-        let mut pipe = pipe::Receiver::from_owned_fd(from.into())?;
+    pub fn collect(output_pipe: PipeReader) -> io::Result<Self> {
+        let mut pipe = pipe::Receiver::from_owned_fd(output_pipe.into())?;
         let tail = Arc::new(Mutex::new(VecDeque::with_capacity(OUTPUT_MAX)));
         let shared_tail = Arc::clone(&tail);
         let reader = tokio::spawn(async move {

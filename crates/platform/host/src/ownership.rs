@@ -217,6 +217,8 @@ impl FileSystemView {
         self.steps(path)?.pop().ok_or(FileReadError::Absent)
     }
 
+    /// Reads the metadata of `path` without following a symlink. In a fake file system, the test's user and group are
+    /// reported as root's, unless the test has set another owner.
     fn stat(&self, path: &Path) -> Result<FileInfo, FileReadError> {
         let meta = std::fs::symlink_metadata(self.real(path))?;
 
@@ -240,10 +242,10 @@ impl FileSystemView {
         if target.kind != FileKind::File {
             return Err(FileReadError::Other("not a regular file".into()));
         }
-        // The file may have been replaced since the check above, so use `open_plain`, which refuses symbolic links and
-        // special files.
+        // The file may have been replaced since the check above, so use `open_no_follow`, which refuses symbolic links
+        // and special files.
         let mut bytes = Vec::new();
-        files::open_plain(&self.real(&target.path))?.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
+        files::open_no_follow(&self.real(&target.path))?.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -261,27 +263,27 @@ impl FileSystemView {
 
 /// The components of a resolved path (see [`FileSystemView::steps`]) that let a non-root user modify or replace its
 /// target.
-pub fn weaknesses(steps: &[FileInfo]) -> Vec<Weakness> {
+pub fn weaknesses(components: &[FileInfo]) -> Vec<Weakness> {
     let mut found = Vec::new();
     let mut parent_is_sticky = false;
-    for step in steps {
-        let mut add_weakness = |writer| found.push(Weakness { path: step.path.clone(), writer });
+    for component in components {
+        let mut add_weakness = |writer| found.push(Weakness { path: component.path.clone(), writer });
 
         // A symlink's mode has no effect. Its owner matters only in a sticky directory, where owning an entry allows
         // replacing it.
-        let is_link = step.kind == FileKind::Link;
-        if step.uid != 0 && (!is_link || parent_is_sticky) {
-            add_weakness(NonRootWriter::User(step.uid));
+        let is_link = component.kind == FileKind::Link;
+        if component.uid != 0 && (!is_link || parent_is_sticky) {
+            add_weakness(NonRootWriter::User(component.uid));
         }
 
         // Write permission on a sticky directory is not a weakness, because users cannot replace each other's files
         // there.
-        let is_sticky_dir = step.kind == FileKind::Folder && step.mode & 0o1000 != 0;
+        let is_sticky_dir = component.kind == FileKind::Folder && component.mode & 0o1000 != 0;
         if !is_link && !is_sticky_dir {
-            if step.mode & 0o020 != 0 && step.gid != 0 {
-                add_weakness(NonRootWriter::Group(step.gid));
+            if component.mode & 0o020 != 0 && component.gid != 0 {
+                add_weakness(NonRootWriter::Group(component.gid));
             }
-            if step.mode & 0o002 != 0 {
+            if component.mode & 0o002 != 0 {
                 add_weakness(NonRootWriter::Everybody);
             }
         }
@@ -295,8 +297,8 @@ pub fn weaknesses(steps: &[FileInfo]) -> Vec<Weakness> {
 
 /// Selects the [`weaknesses`] to report. If the path leads through a non-root user's own directory, such as a home
 /// directory, only that one is reported. The fix is then to move the file out, so the others do not matter.
-pub fn weaknesses_to_report(steps: &[FileInfo]) -> Vec<Weakness> {
-    let all = weaknesses(steps);
+pub fn weaknesses_to_report(components: &[FileInfo]) -> Vec<Weakness> {
+    let all = weaknesses(components);
     if let Some(users_own) = all.iter().find(|weakness| is_legitimately_owned(weakness)) {
         return vec![users_own.clone()];
     }

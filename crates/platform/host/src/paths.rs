@@ -13,7 +13,7 @@ pub struct Paths {
     state: PathBuf,
     run: PathBuf,
     dir: Option<PathBuf>,
-    fallback: bool,
+    may_use_last_valid_config: bool,
 }
 
 /// The service manager that starts and stops a node's units.
@@ -38,7 +38,7 @@ impl Paths {
             state: "/var/lib/zeta-bft".into(),
             run: "/run/zeta-bft".into(),
             dir: None,
-            fallback: false,
+            may_use_last_valid_config: false,
         }
     }
 
@@ -67,7 +67,7 @@ impl Paths {
             state: dir.join("state"),
             run: dir.join("run"),
             dir: Some(dir.to_owned()),
-            fallback: false,
+            may_use_last_valid_config: false,
         }
     }
 
@@ -199,17 +199,17 @@ impl Paths {
 /// Returns the same paths, with a flag that lets the process use the last valid configuration while the current
 /// configuration files are invalid.
 #[must_use]
-pub fn with_fallback(paths: Paths) -> Paths {
-    Paths { fallback: true, ..paths }
+pub fn with_config_fallback(paths: Paths) -> Paths {
+    Paths { may_use_last_valid_config: true, ..paths }
 }
 
-/// Whether this process may use the last valid configuration. See [`with_fallback`].
-pub fn has_fallback(paths: &Paths) -> bool {
-    paths.fallback
+/// Whether this process may use the last valid configuration. See [`with_config_fallback`].
+pub fn has_config_fallback(paths: &Paths) -> bool {
+    paths.may_use_last_valid_config
 }
 
 /// The file that holds a copy of the last valid configuration.
-pub fn last_valid_config(paths: &Paths) -> PathBuf {
+pub fn last_valid_config_path(paths: &Paths) -> PathBuf {
     match paths.dir {
         Some(_) => paths.state.join("last-valid-config.json"),
         None => "/var/lib/zeta-bft-config/last-valid.json".into(),
@@ -217,8 +217,8 @@ pub fn last_valid_config(paths: &Paths) -> PathBuf {
 }
 
 /// The policy file that the executor and the repair steps read.
-pub fn root_policy(paths: &Paths) -> PathBuf {
-    last_valid_config(paths).with_file_name("root-policy.json")
+pub fn root_policy_path(paths: &Paths) -> PathBuf {
+    last_valid_config_path(paths).with_file_name("root-policy.json")
 }
 
 /// The marker file of a persona that `init --no-personas` has left stopped.

@@ -8,18 +8,21 @@ use std::path::Path;
 /// The condition comes first, so that a shortened message never has the command without it. `chmod` and `chown` follow
 /// links, so a link's target is named. A device such as `/dev/null` gets no command, because the whole machine uses it.
 pub fn change_advice(path: &Path, condition: &str, commands: &[&str]) -> String {
-    let place = shell_quote_path(path);
+    let quoted_path = shell_quote_path(path);
     let kind = path.metadata().map(|meta| meta.file_type());
     if kind.is_ok_and(|kind| kind.is_char_device() || kind.is_block_device()) {
-        return format!("{place} leads to a device, whose permissions must stay as they are; use a regular file");
+        return format!("{quoted_path} leads to a device, whose permissions must stay as they are; use a regular file");
     }
 
-    let link = match path.read_link() {
+    let link_condition = match path.read_link() {
         Ok(target) => format!(" and its link to {} is intended", shell_quote_path(&target)),
         Err(_) => String::new(),
     };
-    let commands: Vec<_> = commands.iter().map(|command| format!("{command} {place}")).collect();
-    format!("if {condition}{link}, note its owner and mode with `ls -ld`, then run `{}`", commands.join(" && "))
+    let commands: Vec<_> = commands.iter().map(|command| format!("{command} {quoted_path}")).collect();
+    format!(
+        "if {condition}{link_condition}, note its owner and mode with `ls -ld`, then run `{}`",
+        commands.join(" && ")
+    )
 }
 
 /// Quotes `path` for a shell, if it needs that. `shlex` is not used, because the root program links this crate.

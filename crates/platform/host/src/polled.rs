@@ -92,11 +92,11 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Self { mode: PRIVATE_MODE, ..self }
     }
 
-    /// Like [`Self::private`], but the user `reader` may read it too. This needs a file system with ACLs, such as
+    /// Lets only the writer's user, root and `reader_uid` read the file. This needs a file system with ACLs, such as
     /// tmpfs.
     #[must_use]
-    pub fn shared_with(self, reader: Option<u32>) -> Self {
-        Self { reader, ..self.private() }
+    pub fn with_extra_reader(self, reader_uid: Option<u32>) -> Self {
+        Self { reader: reader_uid, ..self.private() }
     }
 
     /// Replaces the file atomically. It is not synced to disk, because it is useless after a reboot.
@@ -104,7 +104,7 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         let bytes = serde_json::to_vec(content)?;
         let temporary = self.path.with_added_extension("new");
 
-        let written = self.create(&temporary, &bytes).and_then(|()| std::fs::rename(&temporary, &self.path));
+        let written = self.write_new_file(&temporary, &bytes).and_then(|()| std::fs::rename(&temporary, &self.path));
         if written.is_err() {
             // Do not leave a partial file on a full disk.
             let _ = files::remove(&temporary);
@@ -134,7 +134,7 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
 
     /// Reads the file after checking its type, owner and size. The caller parses the bytes.
     pub fn read_bytes(&self) -> Result<Vec<u8>, PolledFileError> {
-        let file = files::open_plain(&self.path)?;
+        let file = files::open_no_follow(&self.path)?;
 
         if let Some(owner) = self.owner {
             let metadata = file.metadata()?;
@@ -149,7 +149,8 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Ok(files::read_limited(file, self.max_bytes)?)
     }
 
-    fn create(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    /// Creates `path` with this file's mode, lets the extra reader read it, if there is one, and writes `bytes`.
+    fn write_new_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = files::create_fresh(path, self.mode)?;
         // A unit that the operator wrote may have a strict umask, and the readers are other users.
         file.set_permissions(Permissions::from_mode(self.mode))?;

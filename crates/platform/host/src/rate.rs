@@ -6,7 +6,7 @@ use zeta_bft_policy::types::Timestamp;
 /// Limits how often one event is logged, so that it cannot fill the disk.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
-    next: Option<Timestamp>,
+    next_line_at: Option<Timestamp>,
     suppressed: u64,
 }
 
@@ -16,11 +16,11 @@ impl LogThrottle {
 
     /// Records an occurrence. If it should be logged, returns the number of occurrences suppressed since the last line.
     pub fn say(&mut self, now: Timestamp) -> Option<u64> {
-        if self.next.is_some_and(|next| now < next) {
+        if self.next_line_at.is_some_and(|next_line_at| now < next_line_at) {
             self.suppressed += 1;
             return None;
         }
-        self.next = Some(now + Self::PAUSE);
+        self.next_line_at = Some(now + Self::PAUSE);
         Some(std::mem::take(&mut self.suppressed))
     }
 }

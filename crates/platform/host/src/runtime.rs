@@ -24,8 +24,8 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> io::Result<T> {
     Ok(output)
 }
 
-/// Completes on SIGTERM or SIGINT.
-pub fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
+/// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either arrives.
+pub fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
@@ -41,7 +41,7 @@ pub fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
 /// Returns `code`, or success after a stop signal: a unit that the operator stopped has not failed.
 pub fn wait_before_retry(code: ExitCode) -> io::Result<ExitCode> {
     block_on(async {
-        let stop = wait_for_stop_signal()?;
+        let stop = stop_signal()?;
         service_manager::notify(&[NotifyState::Status("failed to start and will retry; see the log for the error")]);
         let wait = retry_delay(clock::now().saturating_since(Timestamp::ZERO));
         let was_stopped = tokio::time::timeout(wait, stop).await.is_ok();

@@ -49,6 +49,7 @@ impl StatusLine {
     }
 }
 
+/// Under systemd, sets the status line to what `text` returns, if anything, and sends it unless systemd has it already.
 fn update_status(text: impl FnOnce() -> Option<String>) {
     if let Some(socket) = &*SOCKET {
         STATUS.lock().unwrap_or_else(PoisonError::into_inner).update(socket, text());

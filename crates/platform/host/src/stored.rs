@@ -32,7 +32,7 @@ impl<T: Serialize + DeserializeOwned> StoredFile<T> {
     }
 
     #[must_use]
-    pub fn max_bytes(self, max_bytes: u64) -> Self {
+    pub fn with_max_bytes(self, max_bytes: u64) -> Self {
         Self { max_bytes, ..self }
     }
 
@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned> StoredFile<T> {
         let bytes = if self.follows_link {
             files::read_regular(&self.path, self.max_bytes)?
         } else {
-            files::read_limited(files::open_plain(&self.path)?, self.max_bytes)?
+            files::read_limited(files::open_no_follow(&self.path)?, self.max_bytes)?
         };
         serde_json::from_slice(&bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn missing_damaged_and_oversized_files_are_told_apart() {
         let directory = tempfile::tempdir().unwrap();
-        let file = numbers(&directory).max_bytes(5);
+        let file = numbers(&directory).with_max_bytes(5);
         assert_eq!(file.read().unwrap_err().kind(), ErrorKind::NotFound);
 
         for (text, kind) in [

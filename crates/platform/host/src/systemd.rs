@@ -91,7 +91,7 @@ pub struct ActReport {
 /// A D-Bus client. Clones share the connection.
 #[derive(Clone, Debug, Default)]
 pub struct SystemdClient {
-    live: Arc<watch::Sender<Option<SystemdConnection>>>,
+    current_connection: Arc<watch::Sender<Option<SystemdConnection>>>,
     details: DetailsSender,
 }
 
@@ -99,9 +99,9 @@ type DetailsSender = watch::Sender<BTreeMap<SubjectName, WatchedUnitDetails>>;
 
 impl SystemdClient {
     /// Connects, reports every unit's state, and then reports each change. Stops when the returned receiver is dropped.
-    pub fn watch(&self, wanted: Vec<UnitToWatch>) -> mpsc::Receiver<BackendEvent> {
+    pub fn watch(&self, units: Vec<UnitToWatch>) -> mpsc::Receiver<BackendEvent> {
         let (events, receiver) = mpsc::channel(EVENT_QUEUE_SIZE);
-        tokio::spawn(watch_and_reconnect(wanted, self.clone(), events));
+        tokio::spawn(watch_and_reconnect(units, self.clone(), events));
         receiver
     }
 
@@ -112,12 +112,12 @@ impl SystemdClient {
 
     /// Returns the current D-Bus connection, or an error while it is being reopened.
     pub fn connection(&self) -> Result<SystemdConnection, BackendError> {
-        self.live.borrow().clone().ok_or_else(connection_lost)
+        self.current_connection.borrow().clone().ok_or_else(connection_lost_error)
     }
 
     /// Returns the current D-Bus connection. If disconnected, waits up to `limit` for a new connection.
     pub async fn wait_for_connection(&self, limit: Duration) -> Result<SystemdConnection, BackendError> {
-        let _ = tokio::time::timeout(limit, self.live.subscribe().wait_for(Option::is_some)).await;
+        let _ = tokio::time::timeout(limit, self.current_connection.subscribe().wait_for(Option::is_some)).await;
         self.connection()
     }
 }
@@ -125,18 +125,22 @@ impl SystemdClient {
 impl SystemdConnection {
     /// Reads a unit's current state.
     pub async fn read_state(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {
-        let (answer, state) = oneshot::channel();
-        self.asks.send(ObserverRequest::Read(subject.clone(), answer)).await.map_err(|_| connection_lost())?;
-        state.await.map_err(|_| connection_lost())?
+        let (reply_sender, reply) = oneshot::channel();
+        self.requests
+            .send(ObserverRequest::ReadState(subject.clone(), reply_sender))
+            .await
+            .map_err(|_| connection_lost_error())?;
+        reply.await.map_err(|_| connection_lost_error())?
     }
 }
 
 /// The error for a lost connection.
-pub fn connection_lost() -> BackendError {
+pub fn connection_lost_error() -> BackendError {
     BackendError::Unreachable { place: "the system bus".into(), why: "connection lost, reconnecting".into() }
 }
 
-/// The error for a failed D-Bus call.
+/// The error for a failed D-Bus call. An error reply means that the request was refused, unless the bus sent it because
+/// systemd did not answer. That, and any other failure, means that systemd is unreachable.
 pub fn failed_call_error(error: zbus::Error) -> BackendError {
     match error {
         zbus::Error::MethodError(name, text, _) if !NO_REPLY_ERRORS.iter().any(|error| name.ends_with(error)) => {
@@ -146,46 +150,47 @@ pub fn failed_call_error(error: zbus::Error) -> BackendError {
     }
 }
 
-/// Watches all units, reconnecting as needed, until the receiver is dropped.
-async fn watch_and_reconnect(wanted: Vec<UnitToWatch>, client: SystemdClient, events: mpsc::Sender<BackendEvent>) {
-    let SystemdClient { live, details } = client;
+/// Watches all units, reconnecting as needed, until the receiver is dropped. After each lost or failed connection, it
+/// rejects the pending requests and reports every unit's state as unknown.
+async fn watch_and_reconnect(units: Vec<UnitToWatch>, client: SystemdClient, events: mpsc::Sender<BackendEvent>) {
+    let SystemdClient { current_connection: live, details } = client;
     let mut backoff = RECONNECT_BACKOFF;
-    let mut memories = ObserverMemory::default();
+    let mut memory = ObserverMemory::default();
     let mut logged_cause = None;
 
     loop {
         let (sender, mut requests) = mpsc::channel(REQUEST_QUEUE_SIZE);
-        let lost = match UnitObserver::connect(&wanted, &memories, sender, events.clone(), details.clone()).await {
+        let error = match UnitObserver::connect(&units, &memory, sender, events.clone(), details.clone()).await {
             Ok((mut observer, connected)) => {
                 backoff = RECONNECT_BACKOFF;
                 logged_cause = None;
                 tracing::info!("connected to systemd");
                 live.send_replace(Some(connected));
 
-                let Err(lost) = observer.run(&mut requests).await;
-                memories = observer.memory();
+                let Err(error) = observer.run(&mut requests).await;
+                memory = observer.memory();
                 requests.close();
                 while let Ok(request) = requests.try_recv() {
-                    request.reject(&lost);
+                    request.reject(&error);
                 }
-                lost
+                error
             }
-            Err(lost) => lost,
+            Err(error) => error,
         };
 
         live.send_replace(None);
-        if matches!(lost, BusError::Unheard) || events.is_closed() {
+        if matches!(error, BusError::ReceiverDropped) || events.is_closed() {
             return;
         }
 
         // Log each cause once, not on every retry.
-        let cause = lost.to_string();
+        let cause = error.to_string();
         if logged_cause.as_ref() != Some(&cause) {
             tracing::warn!(cause, "no connection to systemd; unit states are unknown until it is back");
             logged_cause = Some(cause);
         }
 
-        for UnitToWatch { subject, .. } in &wanted {
+        for UnitToWatch { subject, .. } in &units {
             if events.send(BackendEvent::Unit(subject.clone(), None)).await.is_err() {
                 return;
             }

@@ -3,14 +3,14 @@
 /// How far a cut moves to reach the end of a word or a line, in bytes.
 const MAX_FRAGMENT: usize = 256;
 
-/// The start of `text`, of at most `max` bytes. Ends between two words if it can, because half a secret would not be
-/// recognised and masked.
-pub fn truncate_at_word(text: &str, max: usize) -> &str {
-    if text.len() <= max {
+/// The start of `text`, of at most `max_bytes`. Ends between two words if it can, because half a secret
+/// would not be recognised and masked.
+pub fn truncate_at_word(text: &str, max_bytes: usize) -> &str {
+    if text.len() <= max_bytes {
         return text;
     }
 
-    let start = &text[..text.floor_char_boundary(max)];
+    let start = &text[..text.floor_char_boundary(max_bytes)];
     match start.rfind(separates_words) {
         Some(end) if start.len() - end <= MAX_FRAGMENT => &start[..end],
         _ => start,

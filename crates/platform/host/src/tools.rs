@@ -26,7 +26,7 @@ pub enum ToolError {
 }
 
 impl ToolError {
-    pub fn failed(output: &Output) -> Self {
+    pub fn from_output(output: &Output) -> Self {
         Self::Failed { status: output.status, stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned() }
     }
 }
@@ -64,7 +64,7 @@ pub async fn capture_text(command: &mut Command, limit: Duration) -> Result<Stri
 
     let text = String::from_utf8_lossy(&output.stdout);
     if text.trim().is_empty() && !output.status.success() {
-        return Err(ToolError::failed(&output));
+        return Err(ToolError::from_output(&output));
     }
     Ok(text.into_owned())
 }
@@ -81,6 +81,8 @@ pub async fn capture_lines(command: &mut Command, limits: OutputLimits) -> Resul
     }
 }
 
+/// Runs `command` and appends whole lines of its output to `lines`, up to the limits on lines and bytes. Once a line
+/// was read or the byte limit is reached, the command is killed and its exit status is ignored.
 async fn read_lines(command: &mut Command, limits: OutputLimits, lines: &mut Vec<String>) -> Result<(), ToolError> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped").take(limits.bytes));
@@ -95,7 +97,7 @@ async fn read_lines(command: &mut Command, limits: OutputLimits, lines: &mut Vec
         return Ok(child.kill().await?);
     }
     let output = child.wait_with_output().await?;
-    if output.status.success() { Ok(()) } else { Err(ToolError::failed(&output)) }
+    if output.status.success() { Ok(()) } else { Err(ToolError::from_output(&output)) }
 }
 
 #[cfg(test)]

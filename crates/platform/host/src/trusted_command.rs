@@ -12,7 +12,7 @@ const FILE_TOOLS: [&str; 8] = ["[", "cmp", "grep", "mv", "rm", "stat", "test", "
 pub struct UntrustedFile {
     pub program: PathBuf,
     /// The offending directory, link or file on the program's path.
-    pub step: PathBuf,
+    pub offending_path: PathBuf,
     pub why: String,
     /// A command or edit that makes the path writable by root only.
     pub fix: String,
@@ -20,7 +20,7 @@ pub struct UntrustedFile {
 
 /// Returns the part of `argv` whose files must be writable only by root. Normally that is all of it. For one of the
 /// `FILE_TOOLS` it is just the program, because those tools never execute the files in their arguments.
-pub fn trusted_part(argv: &[String]) -> &[String] {
+pub fn arguments_to_check(argv: &[String]) -> &[String] {
     let name = argv.first().and_then(|program| program.rsplit('/').next());
     if name.is_some_and(|name| FILE_TOOLS.contains(&name)) { &argv[..1] } else { argv }
 }
@@ -28,33 +28,33 @@ pub fn trusted_part(argv: &[String]) -> &[String] {
 /// Checks that only root can modify the program. Does the same for each argument that is the absolute path of a file,
 /// such as a script or a package.
 pub fn check_only_root_can_change(
-    node: &FileSystemView,
+    file_system: &FileSystemView,
     program: &str,
     arguments: &[String],
 ) -> Result<(), UntrustedFile> {
-    check_program(node, program.as_ref())?;
+    check_program(file_system, program.as_ref())?;
 
     for path in arguments.iter().map(Path::new) {
-        if path.is_absolute() && node.look(path).is_ok_and(|info| info.kind == FileKind::File) {
-            check_program(node, path)?;
+        if path.is_absolute() && file_system.look(path).is_ok_and(|info| info.kind == FileKind::File) {
+            check_program(file_system, path)?;
         }
     }
     Ok(())
 }
 
 /// Checks that only root can change or replace `program`.
-fn check_program(node: &FileSystemView, program: &Path) -> Result<(), UntrustedFile> {
+fn check_program(file_system: &FileSystemView, program: &Path) -> Result<(), UntrustedFile> {
     let refused = |step: &Path, why, fix| {
         let program = program.to_owned();
         let step = step.to_owned();
-        Err(UntrustedFile { program, step, why, fix })
+        Err(UntrustedFile { program, offending_path: step, why, fix })
     };
-    let steps = match node.steps(program) {
-        Ok(steps) => steps,
+    let components = match file_system.steps(program) {
+        Ok(components) => components,
         Err(error) => return refused(program, error.to_string(), "install it, or change the step's argv".into()),
     };
 
-    if let Some(weakness) = weaknesses(&steps).first() {
+    if let Some(weakness) = weaknesses(&components).first() {
         let why = match weakness.writer {
             NonRootWriter::User(uid) => format!("belongs to uid {uid}"),
             NonRootWriter::Group(gid) => format!("is writable by group {gid}"),
@@ -63,7 +63,7 @@ fn check_program(node: &FileSystemView, program: &Path) -> Result<(), UntrustedF
         return refused(&weakness.path, why, weakness.fix());
     }
 
-    match steps.last() {
+    match components.last() {
         Some(target) if target.kind == FileKind::File => Ok(()),
         _ => refused(program, "is not a regular file".into(), "change the step's argv".into()),
     }
@@ -80,7 +80,7 @@ mod tests {
         let check = |tree: &Tree| check_program(&tree.node(), Path::new("/bin/tar"));
         check(&tree()).unwrap();
         let step = |tree: Tree| {
-            let UntrustedFile { step, fix, .. } = check(&tree).unwrap_err();
+            let UntrustedFile { offending_path: step, fix, .. } = check(&tree).unwrap_err();
             (step.display().to_string(), fix.rsplit('`').nth(1).unwrap_or_default().to_owned())
         };
         assert_eq!(step(tree().mode("/usr", 0o775).owner("/usr", 0, 50)), ("/usr".into(), "chmod g-w /usr".into()));

@@ -21,7 +21,7 @@ pub const RETENTION: u64 = 512 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Segment {
     /// The number of the segment's last record, from its file name.
-    pub last: u64,
+    pub last_seq: u64,
     pub path: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl Segment {
         }
 
         let last = last.parse().ok()?;
-        Some(Self { last, path })
+        Some(Self { last_seq: last, path })
     }
 
     /// Whether `head` is this segment's last record, according to the segment's file name.
@@ -60,7 +60,7 @@ impl Archive {
     pub fn link_journal(&self, head: JournalHead) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         files::sync_parent(&self.dir)?;
-        self.remove_unfinished()?;
+        self.remove_links_to_live_journal()?;
         let path = self.dir.join(segment_file_name(head));
         // A segment with this name may already exist, for example from a backup. It holds the same records, so
         // replacing it loses nothing.
@@ -69,13 +69,13 @@ impl Archive {
         files::sync_parent(&path)
     }
 
-    /// Removes links left by unfinished compactions, then the oldest segments beyond `retention` bytes.
-    pub fn prune(&self, retention: u64) -> io::Result<()> {
-        self.remove_unfinished()?;
+    /// Removes links left by unfinished compactions, then the oldest segments beyond `max_bytes`.
+    pub fn prune(&self, max_bytes: u64) -> io::Result<()> {
+        self.remove_links_to_live_journal()?;
         let mut total = 0;
         for segment in self.deletion_order()?.iter().rev() {
             total += fs::symlink_metadata(&segment.path)?.len();
-            if total > retention {
+            if total > max_bytes {
                 files::remove(&segment.path)?;
                 tracing::info!(path = %segment.path.display(), "deleted an archived journal: retention limit reached");
             }
@@ -85,25 +85,25 @@ impl Archive {
 
     /// Deletes the oldest segment, if any, and returns its path.
     pub(crate) fn delete_oldest(&self) -> io::Result<Option<PathBuf>> {
-        self.remove_unfinished()?;
+        self.remove_links_to_live_journal()?;
         let Some(oldest) = self.deletion_order()?.into_iter().next() else { return Ok(None) };
 
         files::remove(&oldest.path)?;
         Ok(Some(oldest.path))
     }
 
-    /// Lists the archived files that precede the open journal, oldest first. If one is missing or unreadable, the older
-    /// ones are still listed.
+    /// Lists the archived files that precede the open journal, oldest first, by following each file's reference to its
+    /// predecessor. If one is missing or unreadable, the older ones are still listed.
     pub fn segments_before(&self, journal: &File) -> io::Result<Vec<Segment>> {
         let mut candidates = self.list_segments()?;
         let mut chain = Vec::new();
-        let mut wanted = read_predecessor(journal);
+        let mut predecessor = read_predecessor(journal);
         loop {
-            if let Some(head) = wanted {
-                candidates.retain(|segment| segment.last < head.seq || segment.ends_at(head));
+            if let Some(head) = predecessor {
+                candidates.retain(|segment| segment.last_seq < head.seq || segment.ends_at(head));
             }
             let Some(segment) = candidates.pop() else { break };
-            wanted = files::open_plain(&segment.path).ok().as_ref().and_then(read_predecessor);
+            predecessor = files::open_no_follow(&segment.path).ok().as_ref().and_then(read_predecessor);
             chain.push(segment);
         }
         chain.reverse();
@@ -111,7 +111,7 @@ impl Archive {
     }
 
     /// Removes archive entries that are hard links to the live journal. An interrupted compaction leaves them behind.
-    fn remove_unfinished(&self) -> io::Result<()> {
+    fn remove_links_to_live_journal(&self) -> io::Result<()> {
         let identity = |path: &Path| fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()));
         let live = identity(&self.journal)?;
         for segment in self.list_segments()? {
@@ -125,12 +125,13 @@ impl Archive {
     /// The archived files in deletion order. Files that do not belong to this journal's history come first. The other
     /// files follow from oldest to newest.
     fn deletion_order(&self) -> io::Result<Vec<Segment>> {
-        let chain = self.segments_before(&files::open_plain(&self.journal)?)?;
+        let chain = self.segments_before(&files::open_no_follow(&self.journal)?)?;
         let mut segments = self.list_segments()?;
         segments.sort_by_key(|segment| chain.contains(segment));
         Ok(segments)
     }
 
+    /// Lists the files in the archive directory that are named like segments, oldest first.
     fn list_segments(&self) -> io::Result<Vec<Segment>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

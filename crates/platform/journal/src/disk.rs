@@ -46,7 +46,7 @@ impl FileDisk {
     pub(super) fn lock(path: &Path) -> Result<Self, JournalError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        let file = files::open_plain_with(&mut options, &path.with_added_extension("lock"))
+        let file = files::open_no_follow_with(&mut options, &path.with_added_extension("lock"))
             .map_err(super::io_error("lock"))?;
         match FileLock::try_acquire(file) {
             Ok(lock) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
@@ -72,7 +72,7 @@ impl FileDisk {
 
     fn open_if_needed(&mut self) -> io::Result<&mut File> {
         if self.file.is_none() {
-            self.file = Some(files::open_plain_with(OpenOptions::new().read(true).write(true), &self.path)?);
+            self.file = Some(files::open_no_follow_with(OpenOptions::new().read(true).write(true), &self.path)?);
         }
         self.file.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -138,19 +138,19 @@ impl Disk for FileDisk {
 /// Grows the file to `len` bytes by allocating blocks and writing zeros to them. Appending a record then only
 /// overwrites existing blocks and needs no metadata update, so syncs are fast and cannot fail for lack of space.
 fn grow_with_zeros(file: &File, len: u64) -> io::Result<()> {
-    let mut at = file.metadata()?.len();
-    if at >= len {
+    let mut offset = file.metadata()?.len();
+    if offset >= len {
         return Ok(());
     }
-    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, at, len - at) {
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, offset, len - offset) {
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
         Err(error) => return Err(error.into()),
     }
     let zeros = [0; 64 * 1024];
-    while at < len {
-        let part = zeros.len().min(usize::try_from(len - at).unwrap_or(usize::MAX));
-        file.write_all_at(&zeros[..part], at)?;
-        at += part as u64;
+    while offset < len {
+        let chunk_len = zeros.len().min(usize::try_from(len - offset).unwrap_or(usize::MAX));
+        file.write_all_at(&zeros[..chunk_len], offset)?;
+        offset += chunk_len as u64;
     }
     Ok(())
 }

@@ -74,15 +74,16 @@ pub fn scan(bytes: &[u8]) -> Scan {
     scan
 }
 
-/// Decides whether an unreadable record, with sequence number `lost`, means that the journal is damaged. `witness` is
-/// evidence, from later in the file, that the record had been synced. Without evidence this returns `None`, because a
-/// crash may just have interrupted the write.
-pub(super) fn damage_reason(witness: SyncWitness, lost: u64, problem: &str) -> Option<String> {
+/// Describes the damage if `witness`, evidence from later in the file, shows that the unreadable record `lost_seq` had
+/// been synced. Without evidence this returns `None`, because a crash may just have interrupted the write.
+pub(super) fn damage_reason(witness: SyncWitness, lost_seq: u64, problem: &str) -> Option<String> {
     match witness {
         SyncWitness::None => None,
-        SyncWitness::Record(seq) => Some(format!("record {lost} {problem}, though record {seq} was written after it")),
+        SyncWitness::Record(seq) => {
+            Some(format!("record {lost_seq} {problem}, though record {seq} was written after it"))
+        }
         SyncWitness::TooMany => {
-            Some(format!("record {lost} {problem}, and the data after it looks like further records"))
+            Some(format!("record {lost_seq} {problem}, and the data after it looks like further records"))
         }
     }
 }
@@ -107,17 +108,17 @@ pub(super) enum SyncWitness {
     TooMany,
 }
 
-/// Tells damage from a torn write. The unreadable record number `lost` is damaged if it had been synced. The proof is a
-/// later record whose `durable` field is at least `lost`. That record must start at an offset in `places`, but may end
-/// beyond that range, because its checksum can end in zeros that look like unused space.
+/// Tells damage from a torn write. The unreadable record `lost_seq` is damaged if it had been synced. The proof is a
+/// later record whose `durable` field is at least `lost_seq`. That record must start at one of the `offsets`, but may
+/// end beyond them, because its checksum can end in zeros that look like unused space.
 ///
 /// Gives up once the total length of the candidate records exceeds the file's size. The candidates then overlap, which
 /// real records never do, so some are forged.
-pub(super) fn find_sync_witness(bytes: &[u8], places: Range<usize>, salt: &Salt, lost: u64) -> SyncWitness {
+pub(super) fn find_sync_witness(bytes: &[u8], offsets: Range<usize>, salt: &Salt, lost_seq: u64) -> SyncWitness {
     let mut budget = bytes.len();
-    for at in places.filter(|at| bytes[*at..].starts_with(salt.mark())) {
-        let Ok(header) = parse_header(bytes, at, salt) else { continue };
-        if header.seq <= lost || header.durable < lost {
+    for at in offsets.filter(|at| bytes[*at..].starts_with(salt.mark())) {
+        let Ok(header) = parse_record_header(bytes, at, salt) else { continue };
+        if header.seq <= lost_seq || header.durable < lost_seq {
             continue;
         }
         let Some(left) = budget.checked_sub(RECORD_HEADER_LEN + header.length + CHECKSUM_LEN) else {
@@ -172,21 +173,23 @@ pub(super) fn parse_file_header(bytes: &[u8]) -> Result<Salt, String> {
     Ok(salt)
 }
 
+/// Encodes one record in the layout that the crate's doc shows. `durable_seq` is the number of the last synced record,
+/// and `previous_hash` is the chain hash of the record before this one.
 pub(super) fn encode_record(
     salt: &Salt,
-    kind: RecordOrigin,
+    origin: RecordOrigin,
     seq: u64,
-    durable: u64,
-    previous: &Digest,
+    durable_seq: u64,
+    previous_hash: &Digest,
     payload: &[u8],
 ) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RECORD_HEADER_LEN + payload.len() + CHECKSUM_LEN);
     bytes.extend_from_slice(salt.mark());
-    bytes.push(kind as u8);
+    bytes.push(origin as u8);
     bytes.extend_from_slice(&u32::try_from(payload.len()).expect("the payload's length was checked").to_be_bytes());
     bytes.extend_from_slice(&seq.to_be_bytes());
-    bytes.extend_from_slice(&durable.to_be_bytes());
-    bytes.extend_from_slice(&previous.0);
+    bytes.extend_from_slice(&durable_seq.to_be_bytes());
+    bytes.extend_from_slice(&previous_hash.0);
     bytes.extend_from_slice(payload);
     bytes.extend_from_slice(&salt.salted_checksum(&bytes));
     bytes
@@ -200,7 +203,9 @@ struct RecordHeader {
     previous: Digest,
 }
 
-fn parse_header(bytes: &[u8], at: usize, salt: &Salt) -> Result<RecordHeader, &'static str> {
+/// Parses the header of the record at offset `at`, and checks that `bytes` has room for the whole record. An error is a
+/// phrase that follows "record N".
+fn parse_record_header(bytes: &[u8], at: usize, salt: &Salt) -> Result<RecordHeader, &'static str> {
     let rest = bytes.get(at..).ok_or("is truncated")?;
     let header = rest.get(..RECORD_HEADER_LEN).ok_or("is truncated")?;
     let (mark, header) = header.split_at(MARK_LEN);
@@ -222,7 +227,7 @@ fn parse_header(bytes: &[u8], at: usize, salt: &Salt) -> Result<RecordHeader, &'
 
 /// The header and payload of a record with a valid checksum. It is not yet checked against its predecessor.
 fn parse_record<'a>(bytes: &'a [u8], at: usize, salt: &Salt) -> Result<(RecordHeader, &'a [u8]), &'static str> {
-    let header = parse_header(bytes, at, salt)?;
+    let header = parse_record_header(bytes, at, salt)?;
     let (record, rest) = bytes[at..].split_at(RECORD_HEADER_LEN + header.length);
     if rest[..CHECKSUM_LEN] != salt.salted_checksum(record) {
         return Err("has a wrong checksum");
@@ -230,16 +235,16 @@ fn parse_record<'a>(bytes: &'a [u8], at: usize, salt: &Salt) -> Result<(RecordHe
     Ok((header, &record[RECORD_HEADER_LEN..]))
 }
 
-/// Parses the record at offset `at`, and checks that it continues the chain from `follows`, if that is given. Returns
-/// the record and the offset of the next one.
+/// Parses the record at offset `at`, and checks that it continues the chain from `previous_head`, if that is given.
+/// Returns the record and the offset of the next one.
 pub(super) fn parse_chained_record(
     bytes: &[u8],
     at: usize,
     salt: &Salt,
-    follows: Option<JournalHead>,
+    previous_head: Option<JournalHead>,
 ) -> Result<(StoredRecord, usize), &'static str> {
     let (RecordHeader { kind, length, seq, previous, .. }, payload) = parse_record(bytes, at, salt)?;
-    if let Some(head) = follows {
+    if let Some(head) = previous_head {
         if Some(seq) != head.seq.checked_add(1) {
             return Err("has a wrong sequence number");
         }
@@ -254,10 +259,12 @@ pub(super) fn parse_chained_record(
     Ok((record, at + RECORD_HEADER_LEN + length + CHECKSUM_LEN))
 }
 
+/// Reads a big-endian `u32` at offset `at`.
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes[at..at + 4].iter().fold(0, |n, byte| n << 8 | u32::from(*byte))
 }
 
+/// Reads a big-endian `u64` at offset `at`.
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes[at..at + 8].iter().fold(0, |n, byte| n << 8 | u64::from(*byte))
 }

@@ -146,21 +146,22 @@ pub struct OpenedJournal<D = FileDisk> {
     pub damage: Option<JournalDamage>,
 }
 
+/// An open journal file, to which records are appended.
 #[derive(Debug)]
 pub struct Journal<D = FileDisk> {
     disk: D,
     salt: Salt,
     head: JournalHead,
     /// Offset of the next record.
-    end: u64,
+    end_offset: u64,
     /// File size, including preallocated space.
-    len: u64,
+    file_len: u64,
     /// Sequence number of the last synced record.
-    durable: u64,
+    durable_seq: u64,
     /// The last attempt to preallocate failed because the disk is full.
     low_on_space: bool,
     damage: Option<JournalDamage>,
-    poison: Option<String>,
+    poison_reason: Option<String>,
 }
 
 /// A second descriptor of the file to which `journal` appends. It does not hold the journal's lock.
@@ -199,7 +200,7 @@ impl Journal<FileDisk> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// As [`Journal::create`], on any disk.
+    /// Atomically creates an empty journal on `disk`, with preallocated space.
     pub fn create_on(mut disk: D, salt: Salt) -> Result<Self, JournalError> {
         let header = encode_file_header(&salt);
         let len = header.len() as u64 + RESERVE + GROWTH_CHUNK;
@@ -207,10 +208,21 @@ impl<D: Disk> Journal<D> {
         commit_temp_file(&mut disk).map_err(|(doing, source)| JournalError::Io { doing, source })?;
         let head = JournalHead::default();
         let end = FILE_HEADER_LEN as u64;
-        Ok(Self { disk, salt, head, end, len, durable: 0, low_on_space: false, damage: None, poison: None })
+        Ok(Self {
+            disk,
+            salt,
+            head,
+            end_offset: end,
+            file_len: len,
+            durable_seq: 0,
+            low_on_space: false,
+            damage: None,
+            poison_reason: None,
+        })
     }
 
-    /// Like [`Journal::open`], but for any implementation of [`Disk`].
+    /// Opens the journal on `disk`, reads its valid records and erases a torn write after them. A damaged journal is
+    /// opened read-only, with [`OpenedJournal::damage`] set.
     pub fn open_on(mut disk: D) -> Result<OpenedJournal<D>, JournalError> {
         let len = disk.size().map_err(io_error("measure"))?;
         if len > MAX_FILE {
@@ -241,8 +253,17 @@ impl<D: Disk> Journal<D> {
 
         // A file without a salt is damaged and read-only, so the all-zero placeholder is never used for a write.
         let salt = scan.salt.unwrap_or(Salt::new([0; 16]));
-        let mut journal =
-            Self { disk, salt, head, end: scan.end, len, durable: head.seq, low_on_space: false, damage, poison: None };
+        let mut journal = Self {
+            disk,
+            salt,
+            head,
+            end_offset: scan.end,
+            file_len: len,
+            durable_seq: head.seq,
+            low_on_space: false,
+            damage,
+            poison_reason: None,
+        };
         journal.preallocate(0)?;
         Ok(OpenedJournal { damage: journal.damage.clone(), journal, records: scan.records, erased })
     }
@@ -254,7 +275,7 @@ impl<D: Disk> Journal<D> {
 
     /// Bytes in use.
     pub fn size(&self) -> u64 {
-        self.end
+        self.end_offset
     }
 
     /// Whether the disk is full and the preallocated space is being used up. The caller should alert the operator.
@@ -264,7 +285,7 @@ impl<D: Disk> Journal<D> {
 
     /// Whether the disk is full and the next record may not fit. This stays true after reopening, until space is freed.
     pub fn is_full(&self) -> bool {
-        self.low_on_space && self.len.saturating_sub(self.end) < LARGEST_RECORD
+        self.low_on_space && self.file_len.saturating_sub(self.end_offset) < LARGEST_RECORD
     }
 
     /// Writes a record, which is durable only after [`Journal::sync`].
@@ -284,14 +305,14 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::RecordTooLarge { len: encoded.len() });
         }
 
-        let bytes = encode_record(&self.salt, RecordOrigin::Appended, seq, self.durable, &previous, encoded);
+        let bytes = encode_record(&self.salt, RecordOrigin::Appended, seq, self.durable_seq, &previous, encoded);
         self.preallocate(bytes.len() as u64)?;
-        if let Err(source) = self.disk.write_at(self.end, &bytes) {
+        if let Err(source) = self.disk.write_at(self.end_offset, &bytes) {
             return Err(self.poison("write", source));
         }
 
-        self.end += bytes.len() as u64;
-        self.len = self.len.max(self.end);
+        self.end_offset += bytes.len() as u64;
+        self.file_len = self.file_len.max(self.end_offset);
         self.head = JournalHead { seq, hash: chain_hash(&previous, seq, encoded) };
         Ok(self.head)
     }
@@ -299,11 +320,11 @@ impl<D: Disk> Journal<D> {
     /// Syncs all appended records and returns the last record's position. After a failure, every later call fails.
     pub fn sync(&mut self) -> Result<JournalHead, JournalError> {
         self.check_writable()?;
-        if self.durable != self.head.seq {
+        if self.durable_seq != self.head.seq {
             if let Err(source) = self.disk.sync() {
                 return Err(self.poison("sync", source));
             }
-            self.durable = self.head.seq;
+            self.durable_seq = self.head.seq;
         }
         Ok(self.head)
     }
@@ -348,15 +369,15 @@ impl<D: Disk> Journal<D> {
 
         self.salt = salt;
         self.head = head;
-        self.durable = head.seq;
-        self.end = bytes.len() as u64;
-        self.len = len;
+        self.durable_seq = head.seq;
+        self.end_offset = bytes.len() as u64;
+        self.file_len = len;
         self.low_on_space = false;
         Ok(head)
     }
 
     fn check_writable(&self) -> Result<(), JournalError> {
-        match (&self.poison, &self.damage) {
+        match (&self.poison_reason, &self.damage) {
             (Some(why), _) => Err(JournalError::Poisoned { why: why.clone() }),
             (None, Some(damage)) => Err(JournalError::Damaged(damage.clone())),
             (None, None) => Ok(()),
@@ -364,31 +385,32 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Makes every later write fail, and returns the error for the failure that caused this.
-    fn poison(&mut self, doing: &'static str, source: io::Error) -> JournalError {
-        self.poison = Some(format!("cannot {doing} it: {source}"));
-        JournalError::Io { doing, source }
+    fn poison(&mut self, operation: &'static str, source: io::Error) -> JournalError {
+        self.poison_reason = Some(format!("cannot {operation} it: {source}"));
+        JournalError::Io { doing: operation, source }
     }
 
-    /// Keeps [`RESERVE`] bytes allocated beyond the next `wanted` bytes. A full disk is not an error here: it only sets
-    /// `low_on_space`, and writes then use up the reserve.
-    fn preallocate(&mut self, wanted: u64) -> Result<(), JournalError> {
-        if self.damage.is_some() || self.end + wanted + RESERVE <= self.len {
+    /// Keeps [`RESERVE`] bytes allocated beyond the next `record_len` bytes. A full disk is not an error here: it only
+    /// sets `low_on_space`, and writes then use up the reserve.
+    fn preallocate(&mut self, record_len: u64) -> Result<(), JournalError> {
+        if self.damage.is_some() || self.end_offset + record_len + RESERVE <= self.file_len {
             return Ok(());
         }
-        match self.disk.extend(self.end + wanted + RESERVE + GROWTH_CHUNK) {
+        match self.disk.extend(self.end_offset + record_len + RESERVE + GROWTH_CHUNK) {
             Ok(()) => self.low_on_space = false,
             Err(error) if is_disk_full(&error) => self.low_on_space = true,
             Err(source) => return Err(self.poison("extend", source)),
         }
         match self.disk.size() {
-            Ok(len) => self.len = len,
+            Ok(len) => self.file_len = len,
             Err(source) => return Err(self.poison("measure", source)),
         }
         Ok(())
     }
 }
 
-/// Syncs the replacement file and renames it over the journal.
+/// Syncs the replacement file and renames it over the journal. An error comes with the operation that failed, as a
+/// verb.
 fn commit_temp_file<D: Disk>(disk: &mut D) -> Result<(), (&'static str, io::Error)> {
     disk.sync_beside().map_err(|error| ("sync a copy of", error))?;
     disk.rename_beside().map_err(|error| ("rename", error))?;

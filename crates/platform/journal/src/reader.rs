@@ -62,7 +62,7 @@ impl<R: Read + Seek> RecordReader<R> {
             Ok(record) => return Ok(Some(record)),
             Err(problem) => problem,
         };
-        let Some(why) = self.scan_tail(&salt, problem)? else { return Ok(None) };
+        let Some(why) = self.find_damage_in_tail(&salt, problem)? else { return Ok(None) };
 
         // Read the record again before reporting damage. A running warden may have finished this record and written the
         // next one since the first read.
@@ -100,7 +100,7 @@ impl<R: Read + Seek> RecordReader<R> {
 
     /// Decides whether an unreadable record is damage or only an unfinished write, by searching the rest of the file.
     /// It is damage if a later record shows that it had been synced. Returns a description of the damage, if any.
-    fn scan_tail(&mut self, salt: &Salt, problem: &str) -> io::Result<Option<String>> {
+    fn find_damage_in_tail(&mut self, salt: &Salt, problem: &str) -> io::Result<Option<String>> {
         const STEP: usize = LARGEST_RECORD as usize;
         let expected = self.head().seq.saturating_add(1);
         let zeros = vec![0; STEP];

@@ -30,7 +30,7 @@ struct Replay {
     head: JournalHead,
     boot: Option<(usize, WardenInstance, BootId)>,
     ledgers: BTreeMap<Option<SubjectName>, (usize, LedgerEntry)>,
-    open: BTreeMap<u64, (usize, OpenIntent)>,
+    open_intents: BTreeMap<u64, (usize, OpenIntent)>,
     holds: BTreeMap<Option<SubjectName>, (usize, PlacedHold)>,
     quarantined: BTreeMap<PersonaId, (usize, EquivocationProof)>,
     readmitted: BTreeMap<PersonaId, (usize, Forgiveness)>,
@@ -43,16 +43,16 @@ struct Replay {
 pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
     damage: Option<&JournalDamage>,
-    warden: &VerifyingKey,
+    warden_key: &VerifyingKey,
     codec: &C,
 ) -> RecoveredJournal {
-    let replay = Replay::from_records(records, damage, warden, codec);
+    let replay = Replay::from_records(records, damage, warden_key, codec);
     RecoveredJournal {
         head: replay.head,
         instance: replay.boot.map(|(_, instance, _)| instance).unwrap_or_default(),
         boot: replay.boot.map(|(_, _, boot)| boot),
         ledgers: replay.ledgers.into_values().map(|(_, ledger)| ledger).collect(),
-        open_intents: replay.open.into_values().map(|(_, intent)| intent).collect(),
+        open_intents: replay.open_intents.into_values().map(|(_, intent)| intent).collect(),
         holds: replay.holds.into_values().map(|(_, hold)| hold).collect(),
         quarantined: replay.quarantined.into_iter().map(|(persona, (_, proof))| (persona, proof)).collect(),
         readmitted: replay.readmitted.into_iter().map(|(persona, (_, forgiveness))| (persona, forgiveness)).collect(),
@@ -65,22 +65,22 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
 /// if the journal is damaged, because a damaged journal must not be compacted.
 pub fn records_to_keep<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
-    warden: &VerifyingKey,
+    warden_key: &VerifyingKey,
     codec: &C,
 ) -> Option<Vec<Vec<u8>>> {
-    let replay = Replay::from_records(records, None, warden, codec);
+    let replay = Replay::from_records(records, None, warden_key, codec);
     if replay.damage.is_some() {
         return None;
     }
-    let mut keep: BTreeSet<usize> = replay.receipts.iter().map(|(at, _)| *at).collect();
-    keep.extend(replay.boot.map(|(at, ..)| at));
-    keep.extend(&replay.rosters);
-    keep.extend(replay.ledgers.values().map(|(at, _)| *at));
-    keep.extend(replay.open.values().map(|(at, _)| *at));
-    keep.extend(replay.holds.values().map(|(at, _)| *at));
-    keep.extend(replay.quarantined.values().map(|(at, _)| *at));
-    keep.extend(replay.readmitted.values().map(|(at, _)| *at));
-    Some(keep.into_iter().filter_map(|at| records.get(at)).map(|record| record.encoded.clone()).collect())
+    let mut kept_indexes: BTreeSet<usize> = replay.receipts.iter().map(|(index, _)| *index).collect();
+    kept_indexes.extend(replay.boot.map(|(index, ..)| index));
+    kept_indexes.extend(&replay.rosters);
+    kept_indexes.extend(replay.ledgers.values().map(|(index, _)| *index));
+    kept_indexes.extend(replay.open_intents.values().map(|(index, _)| *index));
+    kept_indexes.extend(replay.holds.values().map(|(index, _)| *index));
+    kept_indexes.extend(replay.quarantined.values().map(|(index, _)| *index));
+    kept_indexes.extend(replay.readmitted.values().map(|(index, _)| *index));
+    Some(kept_indexes.into_iter().filter_map(|index| records.get(index)).map(|record| record.encoded.clone()).collect())
 }
 
 /// Compacts a newly opened journal that holds `records`. Call this before appending anything. Returns the position of
@@ -111,13 +111,14 @@ pub fn last_roster<C: StatementCodec + Codec<CompactedHead>>(records: &[StoredRe
 /// Each subject's number of retries today, from its newest ledger record. A subject is left out if that record has no
 /// such count.
 pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
-    let ledgers = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
+    let retry_counts = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
         Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::decode(&stored.encoded))),
         _ => None,
     });
 
+    // A later record replaces an earlier one of the same subject.
     let mut newest = BTreeMap::new();
-    newest.extend(ledgers);
+    newest.extend(retry_counts);
     newest.into_iter().filter_map(|(subject, retries)| Some((subject, retries?.0))).collect()
 }
 
@@ -133,16 +134,16 @@ impl Replay {
     fn from_records<C: StatementCodec + Codec<CompactedHead>>(
         records: &[StoredRecord],
         damage: Option<&JournalDamage>,
-        warden: &VerifyingKey,
+        warden_key: &VerifyingKey,
         codec: &C,
     ) -> Self {
         let mut replay = Self::default();
         let rosters = records.iter().filter_map(|stored| decode_roster(stored, codec));
-        let earlier = rosters.filter_map(|roster| VerifyingKey::new(roster.statement().warden).ok());
-        let keys: Vec<_> = std::iter::once(warden.clone()).chain(earlier).collect();
+        let earlier_keys = rosters.filter_map(|roster| VerifyingKey::new(roster.statement().warden).ok());
+        let keys: Vec<_> = std::iter::once(warden_key.clone()).chain(earlier_keys).collect();
 
-        for (at, stored) in records.iter().enumerate() {
-            if let Err(why) = replay.apply_record(at, stored, &keys, codec) {
+        for (index, stored) in records.iter().enumerate() {
+            if let Err(why) = replay.apply_record(index, stored, &keys, codec) {
                 replay.damage = Some(format!("the journal is damaged: record {}: {why}", stored.seq));
                 return replay;
             }
@@ -152,55 +153,55 @@ impl Replay {
         replay
     }
 
-    /// Verifies the record at index `at`, and applies it to the state.
+    /// Verifies the record at index `index`, and applies it to the state.
     fn apply_record<C: StatementCodec + Codec<CompactedHead>>(
         &mut self,
-        at: usize,
+        index: usize,
         stored: &StoredRecord,
         keys: &[VerifyingKey],
         codec: &C,
     ) -> Result<(), String> {
         let record: Record = codec.decode(&stored.encoded).map_err(|error| format!("cannot decode: {error}"))?;
         let starts_chain = stored.seq == 1 && stored.previous == Digest::default();
-        if at == 0 && !matches!(record, Record::Head(_)) && !starts_chain {
+        if index == 0 && !matches!(record, Record::Head(_)) && !starts_chain {
             return Err("the journal starts with neither record 1 nor a signed compaction record".into());
         }
 
         match record {
-            Record::Boot { instance, boot, .. } => self.boot = Some((at, instance, boot)),
+            Record::Boot { instance, boot, .. } => self.boot = Some((index, instance, boot)),
             Record::Receipt(envelope) => {
                 let receipt = envelope.open(select_key(&envelope, keys), codec).map_err(|e| e.to_string())?;
-                self.apply_receipt(at, stored, receipt)?;
+                self.apply_receipt(index, stored, receipt)?;
             }
             Record::Ledger(ledger) => {
-                self.ledgers.insert(ledger.subject.clone(), (at, ledger));
+                self.ledgers.insert(ledger.subject.clone(), (index, ledger));
             }
             Record::Quarantine { persona, proof } => {
-                self.quarantined.insert(persona, (at, proof));
+                self.quarantined.insert(persona, (index, proof));
             }
             Record::Operator { uid, order, reason, wall, forgiveness } => match order {
                 OperatorOrder::Hold { subject, until } => {
                     let hold = PlacedHold { uid, subject: subject.clone(), until, reason, placed: wall };
-                    self.holds.insert(subject, (at, hold));
+                    self.holds.insert(subject, (index, hold));
                 }
                 OperatorOrder::Release { subject } => {
                     self.holds.remove(&subject);
                 }
                 OperatorOrder::Readmit { persona } => {
                     self.quarantined.remove(&persona);
-                    self.readmitted.insert(persona.clone(), (at, forgiveness.unwrap_or_default()));
+                    self.readmitted.insert(persona.clone(), (index, forgiveness.unwrap_or_default()));
                 }
                 OperatorOrder::Approve { .. } => {}
             },
             Record::Roster(envelope) => {
                 Roster::open(&envelope, codec).map_err(|error| error.to_string())?;
-                self.rosters.push(at);
+                self.rosters.push(index);
             }
             Record::Head(envelope) => {
                 let head: Verified<CompactedHead> =
                     envelope.open(select_key(&envelope, keys), codec).map_err(|e| e.to_string())?;
                 let follows_head = head.0.seq.checked_add(1) == Some(stored.seq) && head.0.hash == stored.previous;
-                if at != 0 || !follows_head {
+                if index != 0 || !follows_head {
                     return Err("the compaction record is in the wrong position".into());
                 }
             }
@@ -209,7 +210,9 @@ impl Replay {
         Ok(())
     }
 
-    fn apply_receipt(&mut self, at: usize, stored: &StoredRecord, receipt: Verified<Receipt>) -> Result<(), String> {
+    /// Checks that a receipt is at the position that it was signed for, unless a compaction copied it. Then opens or
+    /// closes its repair, and adds it to the newest receipts.
+    fn apply_receipt(&mut self, index: usize, stored: &StoredRecord, receipt: Verified<Receipt>) -> Result<(), String> {
         let is_at_signed_position = receipt.seq == stored.seq && receipt.previous == stored.previous;
         if !stored.carried && !is_at_signed_position {
             return Err(format!("it holds the receipt signed for position {}", receipt.seq));
@@ -219,17 +222,17 @@ impl Replay {
         match receipt.kind {
             ReceiptKind::Intent => {
                 let seq = receipt.seq;
-                self.open.insert(seq, (at, OpenIntent { seq, receipt: envelope.clone() }));
+                self.open_intents.insert(seq, (index, OpenIntent { seq, receipt: envelope.clone() }));
             }
             ReceiptKind::Outcome | ReceiptKind::Abort => {
                 if let Some(intent) = receipt.intent {
-                    self.open.remove(&intent);
+                    self.open_intents.remove(&intent);
                 }
             }
             ReceiptKind::WouldAct => {}
         }
 
-        self.receipts.push_back((at, envelope));
+        self.receipts.push_back((index, envelope));
         if self.receipts.len() > RecoveredJournal::RECEIPTS {
             self.receipts.pop_front();
         }

@@ -53,8 +53,8 @@ pub(crate) fn open_metrics_to_text(open_metrics: &str) -> String {
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
             let suffix = if kind == "counter" { "_total" } else { "" };
             let kind = if kind == "unknown" { "untyped" } else { kind };
-            if let Some((_, words)) = help.take().filter(|(help_name, _)| *help_name == name) {
-                text += &format!("# HELP {name}{suffix} {words}\n");
+            if let Some((_, help_text)) = help.take().filter(|(help_name, _)| *help_name == name) {
+                text += &format!("# HELP {name}{suffix} {help_text}\n");
             }
             text += &format!("# TYPE {name}{suffix} {kind}\n");
         } else if !line.starts_with('#') && !line.is_empty() {
@@ -80,6 +80,6 @@ impl Exposition {
 }
 
 /// Wraps a registry that has all its metrics, so that it can be rendered.
-pub fn expose(registry: Registry) -> Exposition {
+pub fn into_exposition(registry: Registry) -> Exposition {
     Exposition(Arc::new(registry))
 }

@@ -81,8 +81,8 @@ impl DaemonHealth {
 
     /// `Ok` if the daemon is alive and ready, or else the reason.
     pub fn readiness(&self) -> Result<(), String> {
-        let latches = self.lock();
-        latches.live.clone().and(latches.ready.clone())
+        let state = self.lock();
+        state.live.clone().and(state.ready.clone())
     }
 
     /// `Ok` if the daemon is alive, or else the reason.
@@ -124,17 +124,17 @@ impl From<ServiceManager> for IfPortBusy {
     }
 }
 
-/// Listens on `addr` (port 0 picks a free one), writes the bound address to the file `announce`, and serves `router`
-/// until `shutdown` completes.
+/// Listens on `addr` (port 0 picks a free one), writes the bound address to the file `address_file`, and serves
+/// `router` until `shutdown` completes.
 pub async fn serve(
     addr: SocketAddr,
     if_busy: IfPortBusy,
-    announce: PathBuf,
+    address_file: PathBuf,
     router: Router,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<HttpServer, HttpError> {
     let error = match TcpListener::bind(addr).await {
-        Ok(listener) => return serve_on(listener, announce, router, shutdown),
+        Ok(listener) => return serve_on(listener, address_file, router, shutdown),
         Err(source) if if_busy == IfPortBusy::Fail => return Err(HttpError::Bind { addr, source }),
         Err(error) => error,
     };
@@ -152,7 +152,7 @@ pub async fn serve(
             }
         };
 
-        match serve_on(listener, announce, router, shutdown) {
+        match serve_on(listener, address_file, router, shutdown) {
             Ok(bound) => {
                 tracing::info!(%addr, "metrics port is free; now serving metrics");
                 let _ = bound.task.await;
@@ -203,15 +203,16 @@ impl Connected<IncomingStream<'_, LimitedListener>> for ClientAddress {
     }
 }
 
-/// As [`serve`], on a socket that is already listening.
+/// Writes the listener's address to `address_file`, and serves `router` in a new task until `shutdown` completes.
+/// Responses in progress then get [`DRAIN_LIMIT`] to finish.
 pub fn serve_on(
     listener: TcpListener,
-    announce: PathBuf,
+    address_file: PathBuf,
     router: Router,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<HttpServer, HttpError> {
     let bound = listener.local_addr().map_err(HttpError::PassedIn)?;
-    write_address(&announce, bound);
+    write_address(&address_file, bound);
 
     let router = router.into_make_service_with_connect_info::<ClientAddress>();
     let listener = LimitedListener { listener, open: VecDeque::new() };
@@ -256,8 +257,8 @@ async fn metrics_response(State(metrics): State<Exposition>, headers: HeaderMap)
     ([(CONTENT_TYPE, format.content_type())], metrics.render(format)).into_response()
 }
 
-fn health_response(state: Result<(), String>) -> Response {
-    match state {
+fn health_response(health: Result<(), String>) -> Response {
+    match health {
         Ok(()) => (StatusCode::OK, "ok\n").into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
@@ -290,7 +291,7 @@ impl axum::serve::Listener for LimitedListener {
         let (open, ended) = oneshot::channel();
         self.open.push_back(open);
         let life = Box::pin(tokio::time::timeout(CONNECTION_LIFE, ended));
-        (LimitedConnection { stream, life: Some(life), matched: 0 }, addr)
+        (LimitedConnection { stream, life: Some(life), preface_bytes_matched: 0 }, addr)
     }
 
     fn local_addr(&self) -> std::io::Result<SocketAddr> {
@@ -304,10 +305,11 @@ struct LimitedConnection {
     life: Option<Pin<Box<Timeout<oneshot::Receiver<()>>>>>,
     /// Used to detect and reject HTTP/2: how many bytes of [`HTTP_2_PREFACE`] the client has sent so far.
     /// [`usize::MAX`] once a byte has not matched.
-    matched: usize,
+    preface_bytes_matched: usize,
 }
 
 impl LimitedConnection {
+    /// Polls the connection's lifetime, and returns whether it is over or the connection was evicted.
     fn has_expired(&mut self, cx: &mut Context<'_>) -> bool {
         if self.life.as_mut().is_some_and(|life| life.as_mut().poll(cx).is_ready()) {
             self.life = None;
@@ -315,17 +317,18 @@ impl LimitedConnection {
         self.life.is_none()
     }
 
-    /// Whether the client has sent the HTTP/2 preface. HTTP/2 must be rejected here because it cannot be turned off in
-    /// axum: the gRPC code enables that feature in an HTTP library that both use.
-    fn speaks_http_2(&mut self, bytes: &[u8]) -> bool {
+    /// Feeds newly read `bytes` to the check, and returns whether the client began with the HTTP/2 preface. HTTP/2 must
+    /// be rejected here because it cannot be turned off in axum: the gRPC code enables that feature in an HTTP library
+    /// that both use.
+    fn detect_http_2(&mut self, bytes: &[u8]) -> bool {
         for byte in bytes {
-            match HTTP_2_PREFACE.get(self.matched) {
-                Some(next) if next == byte => self.matched += 1,
-                Some(_) => self.matched = usize::MAX,
+            match HTTP_2_PREFACE.get(self.preface_bytes_matched) {
+                Some(next) if next == byte => self.preface_bytes_matched += 1,
+                Some(_) => self.preface_bytes_matched = usize::MAX,
                 None => break,
             }
         }
-        self.matched == HTTP_2_PREFACE.len()
+        self.preface_bytes_matched == HTTP_2_PREFACE.len()
     }
 }
 
@@ -336,7 +339,7 @@ impl AsyncRead for LimitedConnection {
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if self.speaks_http_2(&buf.filled()[before..]) {
+        if self.detect_http_2(&buf.filled()[before..]) {
             return Poll::Ready(Err(std::io::ErrorKind::Unsupported.into()));
         }
         read

@@ -39,19 +39,19 @@ pub struct HttpConnection {
 }
 
 impl HttpConnection {
-    /// Starts HTTP/1.1 on a stream. Response headers over `max_head` bytes are a parse error.
+    /// Starts HTTP/1.1 on a stream. Response headers over `max_header_bytes` bytes are a parse error.
     pub async fn open(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        max_head: usize,
+        max_header_bytes: usize,
     ) -> hyper::Result<Self> {
         let mut builder = http1::Builder::new();
         let (sender, connection) =
-            builder.max_buf_size(max_head).title_case_headers(true).handshake(TokioIo::new(stream)).await?;
+            builder.max_buf_size(max_header_bytes).title_case_headers(true).handshake(TokioIo::new(stream)).await?;
         Ok(Self { sender, driver: JoinSet::from_iter([connection]) })
     }
 
     /// Waits until another request can be sent. Fails if the connection has closed.
-    pub async fn ready(&mut self) -> hyper::Result<()> {
+    pub async fn wait_until_ready(&mut self) -> hyper::Result<()> {
         self.sender.ready().await
     }
 
@@ -61,7 +61,7 @@ impl HttpConnection {
     }
 
     /// Waits for the connection to close, and returns the error that closed it. Call it at most once.
-    pub async fn closed(&mut self) -> Option<hyper::Error> {
+    pub async fn wait_until_closed(&mut self) -> Option<hyper::Error> {
         self.driver.join_next().await?.ok()?.err()
     }
 
@@ -70,16 +70,23 @@ impl HttpConnection {
     }
 }
 
-/// Reads a body until it ends, fails, exceeds `limit` bytes or reaches `deadline`. Returns the bytes received and
-/// whether they are the whole body. The result can exceed `limit` by one read.
-pub async fn read_body(mut body: Incoming, limit: usize, deadline: Instant) -> (Vec<u8>, bool) {
+/// The bytes that were received of a response's body.
+#[derive(Debug)]
+pub struct ReceivedBody {
+    pub bytes: Vec<u8>,
+    pub is_complete: bool,
+}
+
+/// Reads a body until it ends, fails, exceeds `max_bytes` or reaches `deadline`. The result can exceed `max_bytes` by
+/// one read.
+pub async fn read_body(mut body: Incoming, max_bytes: usize, deadline: Instant) -> ReceivedBody {
     let mut bytes = Vec::new();
-    while bytes.len() <= limit {
+    while bytes.len() <= max_bytes {
         match timeout_at(deadline, body.frame()).await {
             Ok(Some(Ok(frame))) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
-            Ok(None) => return (bytes, true),
+            Ok(None) => return ReceivedBody { bytes, is_complete: true },
             Ok(Some(Err(_))) | Err(_) => break,
         }
     }
-    (bytes, false)
+    ReceivedBody { bytes, is_complete: false }
 }

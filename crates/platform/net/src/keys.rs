@@ -54,18 +54,19 @@ pub fn generate() -> SigningKey {
     SigningKey::from_seed(&seed)
 }
 
-/// The path of a daemon's key: the systemd credential `key` on an installed node, if there is one, otherwise `file`.
-pub fn daemon_key_path(paths: &Paths, file: PathBuf) -> PathBuf {
-    choose_key_path(paths, file, std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from))
+/// The path of a daemon's key: the systemd credential `key` on an installed node, if there is one, otherwise
+/// `default_path`.
+pub fn daemon_key_path(paths: &Paths, default_path: PathBuf) -> PathBuf {
+    choose_key_path(paths, default_path, std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from))
 }
 
-fn choose_key_path(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
+fn choose_key_path(paths: &Paths, default_path: PathBuf, credentials_dir: Option<PathBuf>) -> PathBuf {
     // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
     // `zeta-bft up` runs as a service with credentials.
     let is_installed = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
-    match credentials {
+    match credentials_dir {
         Some(directory) if is_installed && directory.is_absolute() => directory.join("key"),
-        _ => file,
+        _ => default_path,
     }
 }
 
@@ -139,10 +140,10 @@ pub fn encode(key: &SigningKey) -> io::Result<Zeroizing<String>> {
     pem.map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Whether only its owner can access the file. A root-owned file in `credentials` may also be group-readable.
-fn is_private(meta: &Metadata, path: &Path, credentials: Option<&Path>) -> bool {
+/// Whether only its owner can access the file. A root-owned file in `credentials_dir` may also be group-readable.
+fn is_private(meta: &Metadata, path: &Path, credentials_dir: Option<&Path>) -> bool {
     let open_to_others = meta.mode() & 0o077;
-    let is_credential = credentials.is_some_and(|directory| path.parent() == Some(directory)) && meta.uid() == 0;
+    let is_credential = credentials_dir.is_some_and(|directory| path.parent() == Some(directory)) && meta.uid() == 0;
     open_to_others == 0 || (is_credential && open_to_others == 0o040)
 }
 

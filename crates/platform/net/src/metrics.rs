@@ -63,25 +63,25 @@ impl<M: Series> FixedFamily<M, 2> {
 }
 
 impl<M: Series, const N: usize> FixedFamily<M, N> {
-    /// Registers a metric with the label `names`, and one series for each of the `sets` of label values.
+    /// Registers a metric with `label_names`, and one series for each of the `label_value_sets`.
     pub fn new(
         registry: &mut Registry,
         name: &str,
         help: &str,
-        names: [&'static str; N],
-        sets: impl IntoIterator<Item = [impl ToString; N]>,
+        label_names: [&'static str; N],
+        label_value_sets: impl IntoIterator<Item = [impl ToString; N]>,
     ) -> Self {
-        let this = Self { names, family: Family::default() };
-        for set in sets {
-            this.add_series(set);
+        let metric = Self { names: label_names, family: Family::default() };
+        for set in label_value_sets {
+            metric.add_series(set);
         }
-        registry.register(name, help, this.family.clone());
-        this
+        registry.register(name, help, metric.family.clone());
+        metric
     }
 
     /// Registers one more series. Call this only at startup.
-    pub fn add_series(&self, values: [impl ToString; N]) {
-        drop(self.family.get_or_create(&self.labels(values)));
+    pub fn add_series(&self, label_values: [impl ToString; N]) {
+        drop(self.family.get_or_create(&self.labels(label_values)));
     }
 
     fn labels(&self, values: [impl ToString; N]) -> Labels<N> {
@@ -89,30 +89,30 @@ impl<M: Series, const N: usize> FixedFamily<M, N> {
     }
 
     /// The series with these labels, if it was registered.
-    pub fn series(&self, values: [&str; N]) -> Option<M> {
-        self.family.get(&self.labels(values)).map(|metric| metric.clone())
+    pub fn series(&self, label_values: [&str; N]) -> Option<M> {
+        self.family.get(&self.labels(label_values)).map(|metric| metric.clone())
     }
 }
 
 impl<const N: usize> FixedFamily<Counter, N> {
-    pub fn increment(&self, values: [&str; N]) {
-        if let Some(counter) = self.series(values) {
+    pub fn increment(&self, label_values: [&str; N]) {
+        if let Some(counter) = self.series(label_values) {
             counter.inc();
         }
     }
 }
 
 impl<const N: usize> FixedFamily<Gauge, N> {
-    pub fn set(&self, values: [&str; N], value: i64) {
-        if let Some(gauge) = self.series(values) {
+    pub fn set(&self, label_values: [&str; N], value: i64) {
+        if let Some(gauge) = self.series(label_values) {
             gauge.set(value);
         }
     }
 }
 
 impl<const N: usize> FixedFamily<FloatGauge, N> {
-    pub fn set_float(&self, values: [&str; N], value: f64) {
-        if let Some(gauge) = self.series(values) {
+    pub fn set_float(&self, label_values: [&str; N], value: f64) {
+        if let Some(gauge) = self.series(label_values) {
             gauge.set(value);
         }
     }

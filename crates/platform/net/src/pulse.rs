@@ -82,10 +82,10 @@ impl PulseWriter {
         }
     }
 
-    /// Writes a pulse. `reads` lists the pids of the processes whose pulses this process reads.
-    pub fn write(&self, at: Timestamp, changes: u64, reads: &[u32]) {
-        let header = [FORMAT, self.pid.into(), at.as_nanos(), changes];
-        let words = header.into_iter().chain(reads.iter().copied().map(u64::from));
+    /// Writes a pulse. `watched_pids` lists the pids of the processes whose pulses this process reads.
+    pub fn write(&self, at: Timestamp, change_count: u64, watched_pids: &[u32]) {
+        let header = [FORMAT, self.pid.into(), at.as_nanos(), change_count];
+        let words = header.into_iter().chain(watched_pids.iter().copied().map(u64::from));
         let mut bytes = [[0; 8]; WORDS];
         bytes.iter_mut().zip(words).for_each(|(slot, word)| *slot = word.to_le_bytes());
         // Ignore a write error: readers notice that the pulse is stale.
@@ -171,6 +171,7 @@ impl PulseReader {
         self.file = None;
     }
 
+    /// Opens the pulse file, if it is a regular file in memory.
     fn open(&self) -> Option<File> {
         // Open only a regular file, because another user controls the path and could make it a FIFO or a link to a
         // device.
@@ -183,6 +184,7 @@ impl PulseReader {
     }
 }
 
+/// Reads the pulse in `file`. Returns `None` unless it has the known format and process `pid` wrote it.
 fn read_pulse(file: &File, pid: u32) -> Option<Pulse> {
     let mut bytes = [[0; 8]; WORDS];
     file.read_exact_at(bytes.as_flattened_mut(), 0).ok()?;

@@ -29,9 +29,10 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     parse_bounded(text)
 }
 
+/// Parses a duration with `humantime`, and refuses one above a hundred years.
 fn parse_bounded(text: &str) -> Result<Duration, DurationError> {
-    let length = humantime::parse_duration(text)?;
-    if length <= LONGEST { Ok(length) } else { Err(DurationError::TooLong) }
+    let duration = humantime::parse_duration(text)?;
+    if duration <= LONGEST { Ok(duration) } else { Err(DurationError::TooLong) }
 }
 
 /// Replaces the unit `M` (months) in `text` with `m` (minutes). Returns `None` unless `text` is a duration that uses

@@ -39,6 +39,7 @@ pub struct MergedTable<F> {
 }
 
 impl<F: DeserializeOwned> MergedTable<F> {
+    /// Parses each file as `F`. `sources` are in merge order.
     pub fn new(sources: Vec<SourceFile>) -> Result<Self, ConfigError> {
         let parse = |source: SourceFile| {
             let table = crate::toml_source::parse::<F>(&source)?;
@@ -56,48 +57,48 @@ impl<F> MergedTable<F> {
 
     /// Returns a merged view of one part of the settings. `select` picks that part from each file: a nested table, or a
     /// group of keys.
-    pub fn table<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<T>) -> MergedTable<T> {
+    pub fn subtable<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<T>) -> MergedTable<T> {
         let files = self.files.iter().map(|(source, table)| (source.clone(), table.as_ref().and_then(&select)));
         MergedTable { files: files.collect() }
     }
 
     /// The value of a key directly in this table, from the last file that sets it.
-    pub fn get<'a, T>(&'a self, key: impl Fn(&'a F) -> &'a MaybeSpanned<T>) -> Option<Located<'a, T>> {
-        self.last_value(|table| key(table).as_ref())
+    pub fn get<'a, T>(&'a self, select: impl Fn(&'a F) -> &'a MaybeSpanned<T>) -> Option<Located<'a, T>> {
+        self.last_value(|table| select(table).as_ref())
     }
 
     /// The value of a key at any depth, from the last file that sets it.
-    pub fn last_value<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Spanned<T>>) -> Option<Located<'a, T>> {
-        self.present_tables().rev().find_map(|(source, table)| key(table).map(|value| locate_in(source, value)))
+    pub fn last_value<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<&'a Spanned<T>>) -> Option<Located<'a, T>> {
+        self.present_tables().rev().find_map(|(source, table)| select(table).map(|value| locate_in(source, value)))
     }
 
     /// The list from the last file that sets the key, even if that list is empty.
-    pub fn last_list<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Vec<T>>) -> Option<LocatedList<'a, T>> {
-        self.present_tables().rev().find_map(|(source, table)| key(table).map(|items| LocatedList { source, items }))
+    pub fn last_list<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<&'a Vec<T>>) -> Option<LocatedList<'a, T>> {
+        self.present_tables().rev().find_map(|(source, table)| select(table).map(|items| LocatedList { source, items }))
     }
 
-    /// Whether any file has this table and satisfies `test`.
-    pub fn any(&self, test: impl Fn(&F) -> bool) -> bool {
-        self.present_tables().any(|(_, table)| test(table))
+    /// Whether any file has this table and satisfies `predicate`.
+    pub fn any_file(&self, predicate: impl Fn(&F) -> bool) -> bool {
+        self.present_tables().any(|(_, table)| predicate(table))
     }
 
     /// Collects the keys of a map from all files, each with the position of its first mention.
-    pub fn map_keys<'a, T: 'a>(
+    pub fn keys_with_locations<'a, T: 'a>(
         &'a self,
-        map: impl Fn(&'a F) -> &'a BTreeMap<Spanned<String>, T>,
+        select_map: impl Fn(&'a F) -> &'a BTreeMap<Spanned<String>, T>,
     ) -> BTreeMap<&'a str, SourceLocation> {
         let mut names = BTreeMap::new();
         for (source, table) in self.present_tables() {
-            for name in map(table).keys() {
-                names.entry(name.get_ref().as_str()).or_insert_with(|| locate_in(source, name).place);
+            for name in select_map(table).keys() {
+                names.entry(name.get_ref().as_str()).or_insert_with(|| locate_in(source, name).location);
             }
         }
         names
     }
 
-    /// The index, in merge order, of the file that contains `place`.
-    pub fn file_index(&self, place: &SourceLocation) -> Option<usize> {
-        self.files.iter().position(|(source, _)| Arc::ptr_eq(source, &place.source))
+    /// The index, in merge order, of the file that contains `location`.
+    pub fn file_index(&self, location: &SourceLocation) -> Option<usize> {
+        self.files.iter().position(|(source, _)| Arc::ptr_eq(source, &location.source))
     }
 
     /// An error about the configuration as a whole.
@@ -106,10 +107,10 @@ impl<F> MergedTable<F> {
         ConfigError::Whole { file, message: message.into() }
     }
 
-    /// An error that points at `place`, or at the whole configuration if there is none.
-    pub fn error_at(&self, place: Option<&SourceLocation>, message: impl Into<String>) -> ConfigError {
-        match place {
-            Some(place) => place.error(message).into(),
+    /// An error that points at `location`, or at the whole configuration if there is none.
+    pub fn error_at(&self, location: Option<&SourceLocation>, message: impl Into<String>) -> ConfigError {
+        match location {
+            Some(location) => location.error(message).into(),
             None => self.error(message),
         }
     }
@@ -121,8 +122,12 @@ impl SourceLocation {
         Err(self.error(message).into())
     }
 
-    /// Like [`Self::refuse`], but prints `remark` beside the caret that marks the offending text.
-    pub fn refuse_with<R>(&self, message: impl Into<String>, remark: impl Into<String>) -> Result<R, ConfigError> {
+    /// Fails with an error that points at this position, and prints `remark` beside the caret.
+    pub fn refuse_with_remark<R>(
+        &self,
+        message: impl Into<String>,
+        remark: impl Into<String>,
+    ) -> Result<R, ConfigError> {
         Err(self.error_with_remark(message, remark).into())
     }
 
@@ -131,7 +136,7 @@ impl SourceLocation {
         if known.contains(&name) {
             return Ok(());
         }
-        self.refuse_with(format!("unknown {kind} `{name}`"), unknown_word_hint(name, known))
+        self.refuse_with_remark(format!("unknown {kind} `{name}`"), unknown_word_hint(name, known))
     }
 }
 
@@ -139,19 +144,19 @@ impl SourceLocation {
 #[derive(Debug)]
 pub struct Located<'a, T> {
     pub value: &'a T,
-    pub place: SourceLocation,
+    pub location: SourceLocation,
 }
 
 impl<T> Located<'_, T> {
     /// Fails with an error that points at this value.
     pub fn refuse<R>(&self, message: impl Into<String>) -> Result<R, ConfigError> {
-        self.place.refuse(message)
+        self.location.refuse(message)
     }
 }
 
 impl Located<'_, Vec<String>> {
     /// The value as a command, which may not be empty or contain a NUL.
-    pub fn command(&self) -> Result<Vec<String>, ConfigError> {
+    pub fn to_argv(&self) -> Result<Vec<String>, ConfigError> {
         if self.value.first().is_none_or(|program| program.trim().is_empty()) {
             return self.refuse("the command is empty: write [\"PROGRAM\", \"ARGUMENT\", ...]");
         }
@@ -161,9 +166,10 @@ impl Located<'_, Vec<String>> {
         Ok(self.value.clone())
     }
 
-    /// Like [`Self::command`], but requires an absolute path, because the daemons do not search PATH.
-    pub fn absolute_command(&self) -> Result<Vec<String>, ConfigError> {
-        let argv = self.command()?;
+    /// The value as a command, which may not be empty or contain a NUL. The program must be an absolute path, because
+    /// the daemons do not search PATH.
+    pub fn to_absolute_argv(&self) -> Result<Vec<String>, ConfigError> {
+        let argv = self.to_argv()?;
         if !argv[0].starts_with('/') {
             return self.refuse(format!("`{}` must be an absolute path: PATH is not searched", argv[0]));
         }
@@ -184,40 +190,40 @@ impl<T> LocatedList<'_, T> {
         locate_in(self.source, value)
     }
 
-    /// Like [`Self::locate`], for an optional key.
+    /// Pairs an optional value with its position in the list's file, if the value is set.
     pub fn locate_optional<'b, U>(&self, value: &'b MaybeSpanned<U>) -> Option<Located<'b, U>> {
         value.as_ref().map(|value| locate_in(self.source, value))
     }
 }
 
 fn locate_in<'a, T>(source: &Arc<SourceFile>, value: &'a Spanned<T>) -> Located<'a, T> {
-    Located { value: value.get_ref(), place: SourceLocation { source: source.clone(), span: value.span() } }
+    Located { value: value.get_ref(), location: SourceLocation { source: source.clone(), span: value.span() } }
 }
 
 /// Returns the configured duration, or `default` if none is set. Fails if the duration is outside `range`.
 pub fn duration_in_range(
-    written: Option<Located<'_, ConfigDuration>>,
+    configured: Option<Located<'_, ConfigDuration>>,
     default: Duration,
     range: RangeInclusive<Duration>,
 ) -> Result<Duration, ConfigError> {
-    let Some(at) = written else { return Ok(default) };
-    if range.contains(&at.value.0) {
-        return Ok(at.value.0);
+    let Some(located) = configured else { return Ok(default) };
+    if range.contains(&located.value.0) {
+        return Ok(located.value.0);
     }
-    let [value, least, most] = [at.value.0, *range.start(), *range.end()].map(humantime::format_duration);
-    at.refuse(format!("{value} is out of range: it must be from {least} to {most}"))
+    let [value, min, max] = [located.value.0, *range.start(), *range.end()].map(humantime::format_duration);
+    located.refuse(format!("{value} is out of range: it must be from {min} to {max}"))
 }
 
 /// Returns the configured value of `key`, or `default` if none is set. Fails unless the value is from 1 to `max`.
 pub fn count_in_range(
     key: &str,
-    written: Option<Located<'_, u32>>,
+    configured: Option<Located<'_, u32>>,
     default: u32,
     max: u32,
 ) -> Result<u32, ConfigError> {
-    let Some(at) = written else { return Ok(default) };
-    if (1..=max).contains(at.value) {
-        return Ok(*at.value);
+    let Some(located) = configured else { return Ok(default) };
+    if (1..=max).contains(located.value) {
+        return Ok(*located.value);
     }
-    at.refuse(format!("{key} = {} must be from 1 to {max}", at.value))
+    located.refuse(format!("{key} = {} must be from 1 to {max}", located.value))
 }

@@ -14,6 +14,7 @@ const REBUILD: &str = "rebuild the system as you always do (such as `nixos-rebui
 
 static IS_STANDALONE: AtomicBool = AtomicBool::new(false);
 
+/// How the node is managed, which decides the wording of advice for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Platform {
     /// The operator edits files and runs commands, as on Debian or under `zeta-bft up`.
@@ -22,7 +23,7 @@ pub enum Platform {
 }
 
 /// The platform of the node that this process works on.
-pub fn platform() -> Platform {
+pub fn current_platform() -> Platform {
     let is_nixos = !IS_STANDALONE.load(Ordering::Relaxed) && Path::new("/etc/NIXOS").exists();
     if is_nixos { Platform::NixOs } else { Platform::Plain }
 }
@@ -62,10 +63,11 @@ impl Platform {
     }
 
     /// Names a setting whose option is spelt differently from its key.
-    pub fn setting_name(self, key: &str, option: &str) -> String {
-        self.plain_or_nixos(key.to_owned(), format!("zeta.bft.{option}"))
+    pub fn setting_name(self, toml_key: &str, nixos_option: &str) -> String {
+        self.plain_or_nixos(toml_key.to_owned(), format!("zeta.bft.{nixos_option}"))
     }
 
+    /// Says how to add a table to the configuration. On NixOS, `[posts]` is set through `zeta.guardPosts`.
     pub fn add_table_advice(self, table: &str, file: impl AsRef<Path>) -> String {
         let option = if table == "posts" { "zeta.guardPosts".to_owned() } else { self.where_to_edit(table) };
         self.plain_or_nixos(format!("add [{table}] to {}", file.as_ref().display()), format!("set {option}"))
@@ -78,6 +80,7 @@ impl Platform {
         )
     }
 
+    /// Says how to bring a removed persona back into the configuration.
     pub fn add_persona_advice(self, name: &str) -> String {
         self.plain_or_nixos(
             format!("restore [personas.{name}] and its users, and run `zeta-bft apply`"),
@@ -86,7 +89,7 @@ impl Platform {
     }
 
     /// Says how to put an edit of the configuration in force.
-    pub fn apply_advice(self) -> &'static str {
+    pub fn apply_config_advice(self) -> &'static str {
         self.plain_or_nixos("run `zeta-bft apply`", REBUILD)
     }
 
@@ -102,11 +105,11 @@ impl Platform {
         self.plain_or_nixos("run `zeta-bft guard k3s`", "set zeta.bft.k3s.enable = true")
     }
 
-    pub fn credential_program(self) -> &'static str {
+    pub fn k3s_credential_program(self) -> &'static str {
         self.plain_or_nixos("/usr/share/zeta-bft/k3s/mint-credential", "zeta-bft-k3s-credential")
     }
 
-    pub fn grant_rights_advice(self) -> &'static str {
+    pub fn grant_k3s_rights_advice(self) -> &'static str {
         self.plain_or_nixos(
             "run `k3s kubectl apply -f /usr/share/zeta-bft/k3s/rbac.yaml`",
             "set zeta.bft.k3s.giveRights = true",
@@ -185,7 +188,7 @@ impl Platform {
     }
 
     /// Says how to make a persona's own unit run the wrapper.
-    pub fn adopt_advice(self) -> &'static str {
+    pub fn adopt_unit_advice(self) -> &'static str {
         self.plain_or_nixos(
             "run `zeta-bft adopt`, which shows how to switch it to the wrapper",
             "remove your own definition of the unit, so that zeta.bft.personas defines it",
@@ -195,30 +198,30 @@ impl Platform {
     pub fn edit_unit_advice(self, unit: &str, settings: &str) -> String {
         self.plain_or_nixos(
             format!("run `systemctl edit {unit}` and set {settings}"),
-            format!("set {settings} in {}", unit_option(unit)),
+            format!("set {settings} in {}", nixos_unit_option(unit)),
         )
     }
 
-    /// Says how to let addresses through a unit's IP filter. `by_hand` is the advice for a node whose units the
-    /// operator can edit. `option` is the NixOS option, without its `zeta.bft.` prefix.
-    pub fn allow_addresses_advice(self, by_hand: String, option: &str) -> String {
-        self.plain_or_nixos(by_hand, format!("list the addresses in zeta.bft.{option}, and {REBUILD}"))
+    /// Says how to let addresses through a unit's IP filter. `plain_advice` is the advice for a node whose units the
+    /// operator can edit. `nixos_option` is the NixOS option, without its `zeta.bft.` prefix.
+    pub fn allow_addresses_advice(self, plain_advice: String, nixos_option: &str) -> String {
+        self.plain_or_nixos(plain_advice, format!("list the addresses in zeta.bft.{nixos_option}, and {REBUILD}"))
     }
 
     /// Says how to enable `unit`. `command` is the `systemctl` command that does it.
-    pub fn enable_advice(self, unit: &str, command: &str) -> String {
+    pub fn enable_unit_advice(self, unit: &str, command: &str) -> String {
         self.plain_or_nixos(
             format!("run `{command}`"),
-            set_and_rebuild_advice(&format!("{}.wantedBy", unit_option(unit))),
+            set_and_rebuild_advice(&format!("{}.wantedBy", nixos_unit_option(unit))),
         )
     }
 
     /// Says how to unmask `unit`. `command` is the `systemctl` command that does it. `persona` is set if the unit runs
     /// that persona.
-    pub fn unmask_advice(self, unit: &str, persona: Option<&str>, command: &str) -> String {
+    pub fn unmask_unit_advice(self, unit: &str, persona: Option<&str>, command: &str) -> String {
         let option = match persona {
             Some(name) => format!("zeta.bft.personas.{name}.stopped = false"),
-            None => format!("{}.enable = true", unit_option(unit)),
+            None => format!("{}.enable = true", nixos_unit_option(unit)),
         };
         self.plain_or_nixos(format!("run `{command}`"), set_and_rebuild_advice(&option))
     }
@@ -229,7 +232,7 @@ fn set_and_rebuild_advice(option: &str) -> String {
 }
 
 /// The NixOS option that defines a unit.
-fn unit_option(unit: &str) -> String {
+fn nixos_unit_option(unit: &str) -> String {
     let (name, kind) = unit.rsplit_once('.').unwrap_or((unit, "service"));
     format!("systemd.{kind}s.\"{name}\"")
 }
@@ -240,7 +243,7 @@ mod tests {
 
     #[test]
     fn on_nixos_a_masked_unit_is_brought_back_by_the_option_that_masked_it() {
-        let unmask = |unit, persona| Platform::NixOs.unmask_advice(unit, persona, "systemctl unmask");
+        let unmask = |unit, persona| Platform::NixOs.unmask_unit_advice(unit, persona, "systemctl unmask");
 
         assert!(unmask("zeta-vera.service", Some("vera")).starts_with("set zeta.bft.personas.vera.stopped = false"));
         assert!(

@@ -58,45 +58,47 @@ pub struct SourceError {
 }
 
 impl SourceError {
+    /// Builds the error for the bytes `span` of `source`: finds their line and column, and cuts an excerpt of that line
+    /// with the position and width of the caret.
     fn new(source: &SourceFile, span: Range<usize>, message: String, remark: Option<String>) -> Self {
         let text = &source.text;
         let start = text.floor_char_boundary(span.start);
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
         let line_end = text[start..].find('\n').map_or(text.len(), |at| start + at);
         let line_text = &text[line_start..line_end];
-        let covered = text.get(start..span.end.clamp(start, line_end)).unwrap_or_default();
-        let before = text[line_start..start].chars().count();
+        let marked_text = text.get(start..span.end.clamp(start, line_end)).unwrap_or_default();
+        let chars_before = text[line_start..start].chars().count();
 
-        let (excerpt, indent) = excerpt_around(line_text.trim_end(), before);
+        let (excerpt, indent) = excerpt_around(line_text.trim_end(), chars_before);
         let max_width = excerpt.chars().count().saturating_sub(indent);
 
         Self {
             file: source.name.clone(),
             line: text[..line_start].matches('\n').count() + 1,
-            column: before + 1,
+            column: chars_before + 1,
             message: printable_message(&message),
             excerpt: excerpt.into(),
             indent,
-            width: covered.trim_end().chars().count().min(max_width).max(1),
+            width: marked_text.trim_end().chars().count().min(max_width).max(1),
             remark: remark.as_deref().map(printable_message),
         }
     }
 }
 
 /// Formats the error as `file:line:column: message (remark)`, without quoting the offending line.
-pub fn one_line_message(complaint: &SourceError) -> String {
-    let remark = complaint.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
-    format!("{}:{}:{}: {}{remark}", complaint.file, complaint.line, complaint.column, complaint.message)
+pub fn one_line_message(source_error: &SourceError) -> String {
+    let remark = source_error.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
+    format!("{}:{}:{}: {}{remark}", source_error.file, source_error.line, source_error.column, source_error.message)
 }
 
-/// The part of `line` around character `at`, with `…` where it is cut, and the position of `at` in that part.
-fn excerpt_around(line: &str, at: usize) -> (String, usize) {
+/// The part of `line` around character `column`, with `…` where it is cut, and the position of `column` in that part.
+fn excerpt_around(line: &str, column: usize) -> (String, usize) {
     let length = line.chars().count();
-    let skipped = at.saturating_sub(MAX_EXCERPT / 2).min(length.saturating_sub(MAX_EXCERPT));
+    let skipped = column.saturating_sub(MAX_EXCERPT / 2).min(length.saturating_sub(MAX_EXCERPT));
     let head = (skipped > 0).then_some('…');
     let tail = (skipped + MAX_EXCERPT < length).then_some('…');
     let shown = line.chars().skip(skipped).take(MAX_EXCERPT).map(printable);
-    let indent = (at - skipped).min(MAX_EXCERPT) + usize::from(head.is_some());
+    let indent = (column - skipped).min(MAX_EXCERPT) + usize::from(head.is_some());
     (head.into_iter().chain(shown).chain(tail).collect(), indent)
 }
 
@@ -110,6 +112,7 @@ fn printable_message(message: &str) -> String {
     chars.clone().take(MAX_EXCERPT / 2).chain(['…']).chain(chars.skip(length - MAX_EXCERPT)).collect()
 }
 
+/// Replaces a control character with a space.
 fn printable(c: char) -> char {
     if c.is_control() { ' ' } else { c }
 }
@@ -130,7 +133,8 @@ impl fmt::Display for SourceError {
     }
 }
 
-/// The candidate closest to `word`, for a "did you mean" hint.
+/// The candidate with the smallest edit distance to `word`, for a "did you mean" hint. `None` if even that one differs
+/// in more than about a quarter of its characters.
 pub fn closest_candidate<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     candidates
         .into_iter()
@@ -166,13 +170,14 @@ pub fn list_alternatives(candidates: &[&str]) -> String {
 pub fn convert_toml_error(source: &SourceFile, error: &toml::de::Error) -> SourceError {
     let span = error.span().unwrap_or(0..0);
     let message = error.message();
-    for (prefix, word) in [("unknown field `", "unknown field"), ("unknown variant `", "unknown value")] {
+    for (prefix, description) in [("unknown field `", "unknown field"), ("unknown variant `", "unknown value")] {
         if let Some(rest) = message.strip_prefix(prefix)
             && let Some((name, expected)) = rest.split_once('`')
         {
+            // serde lists the expected names in backquotes.
             let candidates: Vec<&str> = expected.split('`').skip(1).step_by(2).collect();
             let remark = unknown_word_hint(name, &candidates);
-            return SourceError::new(source, span, format!("{word} `{name}`"), Some(remark));
+            return SourceError::new(source, span, format!("{description} `{name}`"), Some(remark));
         }
     }
 
@@ -197,14 +202,14 @@ pub fn convert_toml_error(source: &SourceFile, error: &toml::de::Error) -> Sourc
 /// that is appended to a file ends up in the file's last table.
 pub(crate) fn parse<F: DeserializeOwned>(source: &SourceFile) -> Result<F, SourceError> {
     toml::from_str::<F>(&source.text).map_err(|error| {
-        let mut complaint = convert_toml_error(source, &error);
+        let mut source_error = convert_toml_error(source, &error);
         let unknown = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
-        let is_header = complaint.excerpt.trim_start().starts_with('[');
+        let is_header = source_error.excerpt.trim_start().starts_with('[');
 
         if !is_header && unknown.is_some_and(is_top_level_key::<F>) {
-            complaint.remark = Some("this is a top-level key: move it above the first [table]".into());
+            source_error.remark = Some("this is a top-level key: move it above the first [table]".into());
         }
-        complaint
+        source_error
     })
 }
 

@@ -24,7 +24,7 @@ pub fn safe_line(text: &str) -> String {
     masked.chars().take(MAX_LINE - 1).chain(['…']).collect()
 }
 
-/// Like [`safe_line`], but does not shorten the result to [`MAX_LINE`].
+/// Turns the first [`MAX_INPUT`] bytes of `text` into one line, with secrets masked and without control characters.
 fn masked_single_line(text: &str) -> String {
     // A key's body and a value in YAML are recognised only while they are on a line of their own.
     let text = truncate_at_word(text, MAX_INPUT);

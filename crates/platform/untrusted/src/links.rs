@@ -21,7 +21,8 @@ pub fn break_links(text: &str) -> String {
     safe
 }
 
-/// Whether a dot between `before` and `after` is part of a domain name, or is the last dot of an IPv4 address.
+/// Whether a dot between `before` and `after` is part of a domain name, or is the last dot of an IPv4 address. A dot
+/// that starts a hidden file's name, or precedes a known file extension, is not.
 fn is_dot_in_address(before: &str, after: &str) -> bool {
     if after.starts_with(|c: char| c.is_ascii_digit()) {
         let numbers = before.rsplit(|c: char| !c.is_ascii_digit() && c != '.').next().unwrap_or_default();

@@ -35,8 +35,9 @@ pub fn mask(line: &str) -> Cow<'_, str> {
     mask_until_stable(line, find_secrets)
 }
 
-/// Like [`mask`], for a line that is kept nowhere else. Random-looking words stay unless the line mentions a secret.
-pub fn mask_original(line: &str) -> Cow<'_, str> {
+/// Masks the secrets in a line that is kept nowhere else, so that masking too much would lose information. Unlike with
+/// [`mask`], random-looking words stay unless the line mentions a secret.
+pub fn mask_conservatively(line: &str) -> Cow<'_, str> {
     let mentions_secret = line.split(|c: char| !c.is_ascii_alphanumeric()).any(crate::is_secret_name);
     mask_until_stable(line, if mentions_secret { find_secrets } else { find_known_forms })
 }
@@ -53,8 +54,8 @@ pub fn mask_continuations(text: &str) -> String {
     text.split('\n').map(|line| continuations.mask(line)).collect::<Vec<_>>().join("\n")
 }
 
-/// Masks `line` until that changes nothing. The result must be stable, because text often passes through several
-/// processes, and each masks it.
+/// Masks what `finder` finds in `line` until that changes nothing. The result must be stable, because text often passes
+/// through several processes, and each masks it. After [`MAX_PASSES`], the whole line is masked.
 fn mask_until_stable(line: &str, finder: fn(&str) -> Vec<&str>) -> Cow<'_, str> {
     let mut line = Cow::Borrowed(line);
     for _ in 0..MAX_PASSES {
@@ -69,8 +70,8 @@ fn mask_until_stable(line: &str, finder: fn(&str) -> Vec<&str>) -> Cow<'_, str> 
 
 /// Finds the secrets of a known form and the random-looking words, as slices of `line`.
 fn find_secrets(line: &str) -> Vec<&str> {
-    let marked = find_known_forms(line);
-    [random::find(line, &marked), marked].concat()
+    let known_forms = find_known_forms(line);
+    [random::find(line, &known_forms), known_forms].concat()
 }
 
 /// Finds the secrets that a prefix, a name or the surrounding text identifies.
@@ -110,7 +111,7 @@ fn range_in(line: &str, part: &str) -> Range<usize> {
     start..start + part.len()
 }
 
-/// The longest start of `text` whose characters are all `wanted`.
-fn prefix_while(text: &str, wanted: impl Fn(char) -> bool) -> &str {
-    &text[..text.find(|c| !wanted(c)).unwrap_or(text.len())]
+/// The longest start of `text` whose characters all satisfy `predicate`.
+fn prefix_while(text: &str, predicate: impl Fn(char) -> bool) -> &str {
+    &text[..text.find(|c| !predicate(c)).unwrap_or(text.len())]
 }

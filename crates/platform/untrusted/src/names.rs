@@ -29,7 +29,7 @@ pub fn is_secret_name(name: &str) -> bool {
 #[derive(Clone, Copy)]
 pub(crate) struct SecretName {
     /// False for a name such as `key` or `webhook`, which logs also use for harmless values.
-    pub(crate) is_sure: bool,
+    pub(crate) is_unambiguous: bool,
     /// Whether the secret word is the name's last word. It is not in `secret.go`.
     pub(crate) ends_in_secret: bool,
     /// Whether the name has more than one word.
@@ -49,7 +49,7 @@ impl SecretName {
         if let [.., first, last] = &words[..]
             && matches!((first.as_str(), last.as_str()), ("webhook", "url") | ("secret", "id"))
         {
-            return Some(Self { is_sure: true, ends_in_secret: true, is_compound });
+            return Some(Self { is_unambiguous: true, ends_in_secret: true, is_compound });
         }
 
         let last = words.last()?;
@@ -61,27 +61,28 @@ impl SecretName {
 
         // Prose and log fields are not in capitals, so an ambiguous word in `SIGNING_SALT_OLD` is a variable's.
         let is_variable = !name.contains(char::is_lowercase);
-        let is_sure =
-            (0..words.len()).any(|at| is_surely_secret_word(&words, at) || (is_variable && is_ambiguous(&words[at])));
-        let ends_in_secret = is_ambiguous(last) || is_surely_secret_word(&words, words.len() - 1);
+        let is_sure = (0..words.len())
+            .any(|at| is_surely_secret_word(&words, at) || (is_variable && may_mean_secret(&words[at])));
+        let ends_in_secret = may_mean_secret(last) || is_surely_secret_word(&words, words.len() - 1);
         if !is_sure && !ends_in_secret {
             return None;
         }
-        Some(Self { is_sure, ends_in_secret, is_compound })
+        Some(Self { is_unambiguous: is_sure, ends_in_secret, is_compound })
     }
 }
 
-/// Whether the word at index `at` surely means a secret. `key` does so only after one of the [`KEY_KINDS`].
-fn is_surely_secret_word(words: &[String], at: usize) -> bool {
-    let word = words[at].as_str();
+/// Whether the word at `index` surely means a secret. `key` does so only after one of the [`KEY_KINDS`].
+fn is_surely_secret_word(words: &[String], index: usize) -> bool {
+    let word = words[index].as_str();
     match word.strip_suffix("key") {
-        Some("") => at > 0 && list_contains(KEY_KINDS, &words[at - 1]),
+        Some("") => index > 0 && list_contains(KEY_KINDS, &words[index - 1]),
         Some(kind) => has_listed_ending(KEY_KINDS, kind),
         None => has_listed_ending(SURE_ENDINGS, word) && !list_contains(LOOKALIKES, word),
     }
 }
 
-fn is_ambiguous(word: &str) -> bool {
+/// Whether `word`, such as `key` or `auth`, can mean a secret but also has harmless meanings.
+fn may_mean_secret(word: &str) -> bool {
     has_listed_ending(AMBIGUOUS_ENDINGS, word) || list_contains(AMBIGUOUS_WORDS, word)
 }
 

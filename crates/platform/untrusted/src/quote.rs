@@ -65,13 +65,14 @@ pub enum AlwaysQuote {
     FirstAndLastLine,
 }
 
-/// Quotes the first and last errors of `output`, masked, in at most `limit` characters. `None` if no line is chosen.
-pub fn error_excerpt(output: &str, always: AlwaysQuote, limit: usize) -> Option<String> {
+/// Quotes the first and last errors of `output`, masked, in at most `max_chars` characters. `None` if no line is
+/// chosen.
+pub fn error_excerpt(output: &str, always_quote: AlwaysQuote, max_chars: usize) -> Option<String> {
     let lines = message_lines(output);
     let last = lines.len().checked_sub(1)?;
 
     let mut chosen = first_and_last_errors(&lines);
-    match always {
+    match always_quote {
         AlwaysQuote::Nothing => {}
         AlwaysQuote::LastLine => chosen.extend([last]),
         AlwaysQuote::FirstAndLastLine => chosen.extend([0, last]),
@@ -79,7 +80,7 @@ pub fn error_excerpt(output: &str, always: AlwaysQuote, limit: usize) -> Option<
 
     let chosen: Vec<_> =
         without_repeats(&lines, chosen.into_iter()).iter().map(|at| masked_single_line(&lines[*at])).collect();
-    if chosen.is_empty() { None } else { Some(join_within_limit(chosen, limit)) }
+    if chosen.is_empty() { None } else { Some(join_within_limit(chosen, max_chars)) }
 }
 
 /// The masked lines of `output` that are neither empty nor stack frames. If all are indented, none is a frame.
@@ -106,21 +107,23 @@ pub fn message_lines(output: &str) -> Vec<String> {
     lines
 }
 
+/// Whether `line` looks like part of a stack trace: it is indented, or is a call as Go prints it.
 fn is_stack_frame(line: &str) -> bool {
     let is_go_call = line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
     is_go_call || line.starts_with(char::is_whitespace)
 }
 
 /// Whether `line` has an error word, and is not marked with a minor log level such as a warning.
-pub fn is_error(line: &str) -> bool {
+pub fn is_error_line(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
     has_any(&ERROR_WORDS) && !has_any(&MINOR_LEVELS)
 }
 
-/// The positions of the first and the last errors.
+/// The indexes of the lines to quote. If the first and the last error are close together, that is all lines from one to
+/// the other. Otherwise it is the first and the last [`ERRORS_AT_EACH_END`] errors. A repeated error counts once.
 fn first_and_last_errors(lines: &[String]) -> BTreeSet<usize> {
-    let errors = without_repeats(lines, (0..lines.len()).filter(|at| is_error(&lines[*at])));
+    let errors = without_repeats(lines, (0..lines.len()).filter(|at| is_error_line(&lines[*at])));
     match (errors.first(), errors.last()) {
         (Some(first), Some(last)) if last - first < MAX_BLOCK => (*first..=*last).collect(),
         _ => {
@@ -149,35 +152,36 @@ fn without_times_and_counts(line: &str) -> Vec<String> {
 }
 
 /// Joins `lines`. If they are too long even without what is [`DISPENSABLE`], the longest lose their middles.
-fn join_within_limit(mut lines: Vec<String>, limit: usize) -> String {
+fn join_within_limit(mut lines: Vec<String>, max_chars: usize) -> String {
     for (pattern, replacement) in &*DISPENSABLE {
-        if lines.join(SEPARATOR).chars().count() > limit {
+        if lines.join(SEPARATOR).chars().count() > max_chars {
             lines = lines.iter().map(|line| pattern.replace_all(line, *replacement).into_owned()).collect();
         }
     }
 
     let lengths: Vec<_> = lines.iter().map(|line| line.chars().count()).collect();
-    let space = limit.saturating_sub(SEPARATOR.len() * (lines.len() - 1));
-    let fits = |share: &usize| lengths.iter().map(|length| length.min(share)).sum::<usize>() <= space;
-    let share = (0..=space).rfind(fits).unwrap_or(0);
+    let space = max_chars.saturating_sub(SEPARATOR.len() * (lines.len() - 1));
+    let fits = |max_line_chars: &usize| lengths.iter().map(|length| length.min(max_line_chars)).sum::<usize>() <= space;
+    let max_line_chars = (0..=space).rfind(fits).unwrap_or(0);
 
-    lines.iter().map(|line| cut_middle(line, share)).collect::<Vec<_>>().join(SEPARATOR)
+    lines.iter().map(|line| cut_middle(line, max_line_chars)).collect::<Vec<_>>().join(SEPARATOR)
 }
 
 /// Cuts out the middle of `line`, because an error often ends with its cause. Whole words are kept where possible, so
 /// that a longer pid or duration does not look like another error.
-fn cut_middle(line: &str, limit: usize) -> String {
+fn cut_middle(line: &str, max_chars: usize) -> String {
     let chars: Vec<_> = line.chars().collect();
-    if chars.len() <= limit {
+    if chars.len() <= max_chars {
         return line.to_owned();
     }
 
-    let kept = limit.saturating_sub(1);
-    let head = kept * 2 / 3;
-    let head = (head.saturating_sub(MAX_WORD)..head).rfind(|at| chars[*at] == ' ').map_or(head, |at| at + 1);
-    let tail = chars.len() - (kept - head);
-    let tail = (tail..chars.len()).take(MAX_WORD).find(|at| chars[*at] == ' ').unwrap_or(tail);
-    chars[..head].iter().chain(&['…']).chain(&chars[tail..]).collect()
+    let kept = max_chars.saturating_sub(1);
+    let head_end = kept * 2 / 3;
+    let head_end =
+        (head_end.saturating_sub(MAX_WORD)..head_end).rfind(|at| chars[*at] == ' ').map_or(head_end, |at| at + 1);
+    let tail_start = chars.len() - (kept - head_end);
+    let tail_start = (tail_start..chars.len()).take(MAX_WORD).find(|at| chars[*at] == ' ').unwrap_or(tail_start);
+    chars[..head_end].iter().chain(&['…']).chain(&chars[tail_start..]).collect()
 }
 
 #[cfg(test)]

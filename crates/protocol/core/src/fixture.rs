@@ -28,7 +28,7 @@ pub fn policy() -> Policy {
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
             budget: Policy::PERSONA_BUDGET,
-            written: WrittenKeys::ALL,
+            written_keys: WrittenKeys::ALL,
         };
         (subject(name), policy)
     });

@@ -10,32 +10,33 @@ pub const STATEMENTS_PER_SECOND: u32 = 100;
 /// The allowed burst of statements, for example after a reconnect.
 pub const STATEMENTS_AT_ONCE: u32 = 200;
 
-const SECOND: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// A token bucket.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     /// Nanoseconds needed to earn one token.
-    cost: u64,
-    /// The maximum `credit`, in nanoseconds: `cost` times the burst size.
+    ns_per_token: u64,
+    /// The maximum `credit`, in nanoseconds: `ns_per_token` times the burst size.
     capacity: u64,
     /// The earned time that has not been spent on tokens, in nanoseconds.
     credit: u64,
     /// When `credit` was last updated.
-    last: Option<Timestamp>,
+    updated_at: Option<Timestamp>,
 }
 
 impl TokenBucket {
     /// Creates a full bucket that holds `burst` tokens and earns `rate` tokens a second. A zero for either counts as 1.
     pub fn new(rate: u32, burst: u32) -> Self {
-        Self::each(Duration::from_nanos(SECOND / u64::from(rate.max(1))), burst)
+        Self::each(Duration::from_nanos(NANOS_PER_SECOND / u64::from(rate.max(1))), burst)
     }
 
-    /// Creates a full bucket that holds `burst` tokens (at least one) and earns one token per `every` (at least 1 ns).
-    pub fn each(every: Duration, burst: u32) -> Self {
-        let cost = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX).max(1);
+    /// Creates a full bucket that holds `burst` tokens (at least one) and earns one token per `interval` (at least 1
+    /// ns).
+    pub fn each(interval: Duration, burst: u32) -> Self {
+        let cost = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX).max(1);
         let capacity = cost.saturating_mul(u64::from(burst.max(1)));
-        Self { cost, capacity, credit: capacity, last: None }
+        Self { ns_per_token: cost, capacity, credit: capacity, updated_at: None }
     }
 
     /// The rate limit for one sender's statements.
@@ -45,14 +46,14 @@ impl TokenBucket {
 
     /// Takes a token if one is available at `now`. No tokens are earned if the clock goes backwards.
     pub fn admit(&mut self, now: Timestamp) -> bool {
-        let last = self.last.unwrap_or(now);
+        let last = self.updated_at.unwrap_or(now);
         let earned = now.as_nanos().saturating_sub(last.as_nanos());
         self.credit = self.credit.saturating_add(earned).min(self.capacity);
-        self.last = Some(last.max(now));
+        self.updated_at = Some(last.max(now));
 
-        let admitted = self.credit >= self.cost;
+        let admitted = self.credit >= self.ns_per_token;
         if admitted {
-            self.credit -= self.cost;
+            self.credit -= self.ns_per_token;
         }
         admitted
     }
@@ -65,7 +66,7 @@ mod tests {
     #[test]
     fn a_burst_is_admitted_and_a_flood_is_limited_to_the_rate() {
         let mut admission = TokenBucket::new(10, 5);
-        let start = Timestamp::from_nanos(SECOND);
+        let start = Timestamp::from_nanos(NANOS_PER_SECOND);
         assert_eq!((0..100).filter(|_| admission.admit(start)).count(), 5);
         assert!(!admission.admit(start + Duration::from_millis(99)));
         assert!(admission.admit(start + Duration::from_millis(100)));
@@ -76,9 +77,9 @@ mod tests {
     #[test]
     fn the_rate_limiter_gains_no_tokens_when_the_clock_goes_backwards() {
         let mut admission = TokenBucket::new(1, 1);
-        assert!(admission.admit(Timestamp::from_nanos(5 * SECOND)));
+        assert!(admission.admit(Timestamp::from_nanos(5 * NANOS_PER_SECOND)));
         assert!(!admission.admit(Timestamp::ZERO));
-        assert!(!admission.admit(Timestamp::from_nanos(5 * SECOND + 1)));
-        assert!(admission.admit(Timestamp::from_nanos(6 * SECOND)));
+        assert!(!admission.admit(Timestamp::from_nanos(5 * NANOS_PER_SECOND + 1)));
+        assert!(admission.admit(Timestamp::from_nanos(6 * NANOS_PER_SECOND)));
     }
 }

@@ -81,7 +81,8 @@ impl From<EncodedAction> for Action {
 }
 
 impl StepId {
-    /// Reads the `rung` field of a request or a receipt.
+    /// Decodes the `rung` field of a request or a receipt. A number below `FIRST_RUNBOOK_STEP` is a position in the
+    /// ladder. From there on, each runbook has two numbers: one for its command, and the next for its undo.
     pub fn decode(number: usize) -> Self {
         match number.checked_sub(FIRST_RUNBOOK_STEP) {
             Some(offset) => Self::Runbook(RunbookStep { index: offset / 2, undo: offset % 2 == 1 }),

@@ -79,13 +79,13 @@ const NEEDS_OPERATOR: &[(&str, &str)] = &[
 
 /// Checks that a step uses no forbidden command or path. The check is repeated just before the step runs as root,
 /// because the operator may never have run `check-config`.
-pub fn check_step(rung: &RungPolicy, grounds: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
-    match &rung.action {
+pub fn check_step(step: &RungPolicy, directories: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
+    match &step.action {
         Action::Run { .. } | Action::RunAsPersona { .. } => {
-            check_command(&rung.action.command().unwrap_or_default(), rung.consent == Consent::QuorumAndOperator)
+            check_command(&step.action.command().unwrap_or_default(), step.consent == Consent::QuorumAndOperator)
         }
-        Action::MoveAside { path } => check_path(path, AsideMode::Move, grounds),
-        Action::CopyAside { path } => check_path(path, AsideMode::Copy, grounds),
+        Action::MoveAside { path } => check_aside_path(path, AsideMode::Move, directories),
+        Action::CopyAside { path } => check_aside_path(path, AsideMode::Copy, directories),
         Action::Restart | Action::ResetFailed | Action::Rollback { .. } | Action::Stop | Action::Page => Ok(()),
     }
 }
@@ -149,9 +149,9 @@ impl AllowedDirectories<'_> {
     }
 
     /// The directories below which files may be moved or copied.
-    pub fn folders(self, aside: AsideMode) -> Vec<PathBuf> {
+    pub fn folders(self, mode: AsideMode) -> Vec<PathBuf> {
         let mut directories = vec![self.agent(), self.state.to_owned()];
-        if aside == AsideMode::Copy {
+        if mode == AsideMode::Copy {
             directories.push(self.datastore());
         }
         directories
@@ -160,8 +160,8 @@ impl AllowedDirectories<'_> {
     /// The one directory that a step's `path` may name itself. Any other `path` must be below one of [`Self::folders`].
     /// For a copy it is the datastore. For a move it is the k3s agent directory, from which only empty key files are
     /// moved.
-    pub fn whole(self, aside: AsideMode) -> PathBuf {
-        match aside {
+    pub fn whole(self, mode: AsideMode) -> PathBuf {
+        match mode {
             AsideMode::Move => self.agent(),
             AsideMode::Copy => self.datastore(),
         }
@@ -178,16 +178,18 @@ pub fn check_normalised(path: &str) -> Result<(), ForbiddenStep> {
 }
 
 /// Checks that the path of a `move-aside` or `copy-aside` step is normalised, inside
-/// [`AllowedDirectories::folders`] and not forbidden.
-pub fn check_path(path: &str, aside: AsideMode, grounds: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
+/// [`AllowedDirectories::folders`] and not forbidden. A copy of k3s's datastore is always allowed.
+pub fn check_aside_path(path: &str, mode: AsideMode, directories: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
     check_normalised(path)?;
     let is_below = |directory: &Path| Path::new(path) != directory && Path::new(path).starts_with(directory);
-    if aside == AsideMode::Copy && Path::new(path).starts_with(grounds.datastore()) {
+    if mode == AsideMode::Copy && Path::new(path).starts_with(directories.datastore()) {
         return Ok(());
     }
 
-    check_denylists(path, true)?;
-    if is_below(grounds.state) {
+    // A path is not a command, so the list of commands that need approval does not apply.
+    let operator_consents = true;
+    check_denylists(path, operator_consents)?;
+    if is_below(directories.state) {
         // Refuse the journal, because losing it would reset every repair budget.
         let what = "warden.journal";
         if path.contains(what) {
@@ -196,14 +198,14 @@ pub fn check_path(path: &str, aside: AsideMode, grounds: AllowedDirectories<'_>)
         return Ok(());
     }
 
-    let agent = grounds.agent();
-    if is_below(&agent) || Path::new(path) == grounds.whole(aside) {
+    let agent = directories.agent();
+    if is_below(&agent) || Path::new(path) == directories.whole(mode) {
         return Ok(());
     }
 
     let datastore =
-        if aside == AsideMode::Copy { format!(", {}", grounds.datastore().display()) } else { String::new() };
-    let allowed = format!("{}/{datastore}, {}", agent.display(), grounds.state.display());
+        if mode == AsideMode::Copy { format!(", {}", directories.datastore().display()) } else { String::new() };
+    let allowed = format!("{}/{datastore}, {}", agent.display(), directories.state.display());
     Err(ForbiddenStep::Outside { path: path.into(), allowed })
 }
 

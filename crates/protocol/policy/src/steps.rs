@@ -8,7 +8,7 @@ use crate::evidence::{Activity, ExitZero, UnitReading, UnitState, classify_unit}
 use crate::types::{SubjectName, Timestamp};
 
 /// Matches the names of all units that run a ladder step or a runbook.
-pub const UNIT_PATTERNS: [&str; 2] = ["zeta-bft-*rung@*.service", "zeta-bft-runbook@*.service"];
+pub const STEP_UNIT_PATTERNS: [&str; 2] = ["zeta-bft-*rung@*.service", "zeta-bft-runbook@*.service"];
 
 /// A repair step that runs as its persona's user instead of root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,16 +67,24 @@ pub enum RunbookFollowUp {
 }
 
 impl RunbookFollowUp {
-    /// Decides whether to start or restart the unit after a runbook's command ended at `ended_at`. `restart` is the
-    /// runbook's request for a restart. A unit that has already started since `ended_at` is not restarted again.
-    pub fn decide(state: &UnitState, exit_zero: ExitZero, restart: bool, ended_at: Timestamp) -> Self {
-        let is_outdated = restart && state.began_at.is_none_or(|began| began <= ended_at);
+    /// Decides whether to start or restart the unit after a runbook's command ended at `ended_at`. `wants_restart` is
+    /// the runbook's request for a restart. A unit that has already started since `ended_at` is not restarted again.
+    pub fn decide(state: &UnitState, exit_zero: ExitZero, wants_restart: bool, ended_at: Timestamp) -> Self {
+        let is_under_operator_control = matches!(classify_unit(state, exit_zero, ended_at), UnitReading::Operator(_));
+        if is_under_operator_control {
+            return Self::Nothing;
+        }
+
+        let needs_restart = wants_restart && state.began_at.is_none_or(|began| began <= ended_at);
         match state.activity {
-            _ if matches!(classify_unit(state, exit_zero, ended_at), UnitReading::Operator(_)) => Self::Nothing,
-            Activity::Active | Activity::Activating if !is_outdated => Self::Nothing,
+            Activity::Active | Activity::Activating if !needs_restart => Self::Nothing,
             Activity::Activating => Self::Restart,
-            _ if state.job_pending => Self::Wait,
             Activity::Deactivating => Self::Wait,
+            Activity::Active | Activity::AutoRestart { .. } | Activity::Inactive | Activity::Failed
+                if state.job_pending =>
+            {
+                Self::Wait
+            }
             Activity::Active => Self::Restart,
             Activity::AutoRestart { .. } | Activity::Inactive | Activity::Failed => Self::Start,
         }
@@ -85,27 +93,27 @@ impl RunbookFollowUp {
 
 /// Whether a ladder has a `rollback` step.
 pub fn has_rollback(ladder: &[RungPolicy]) -> bool {
-    ladder.iter().any(|rung| rung.action.is_rollback())
+    ladder.iter().any(|step| step.action.is_rollback())
 }
 
-/// The systemd instance name for a subject's step number `rung`, counted from 0. As in systemd's path escaping, `/`
-/// becomes `-` and `-` becomes `\x2d`, so no two subjects share a name.
-pub fn instance_name(subject: &SubjectName, rung: usize) -> String {
-    format!("{}-{rung}", subject.as_str().replace('-', "\\x2d").replace('/', "-"))
+/// The systemd instance name for a subject's step, whose `step_number` is counted from 0. As in systemd's path
+/// escaping, `/` becomes `-` and `-` becomes `\x2d`, so no two subjects share a name.
+pub fn instance_name(subject: &SubjectName, step_number: usize) -> String {
+    format!("{}-{step_number}", subject.as_str().replace('-', "\\x2d").replace('/', "-"))
 }
 
 /// The name of the systemd unit that runs `action`. Steps that run as a persona's user have their own unit template, so
 /// that steps that run as root need no access to home directories.
-pub fn unit_name_for(subject: &SubjectName, rung: usize, action: &Action) -> String {
+pub fn step_unit_name(subject: &SubjectName, step_number: usize, action: &Action) -> String {
     match PersonaStep::from_action(action) {
-        Some(_) => format!("zeta-bft-user-rung@{}.service", instance_name(subject, rung)),
-        None => root_unit_name(subject, rung),
+        Some(_) => format!("zeta-bft-user-rung@{}.service", instance_name(subject, step_number)),
+        None => root_unit_name(subject, step_number),
     }
 }
 
 /// The unit of a step that runs as root.
-pub fn root_unit_name(subject: &SubjectName, rung: usize) -> String {
-    format!("zeta-bft-rung@{}.service", instance_name(subject, rung))
+pub fn root_unit_name(subject: &SubjectName, step_number: usize) -> String {
+    format!("zeta-bft-rung@{}.service", instance_name(subject, step_number))
 }
 
 /// Whether the action runs in a separate systemd unit instead of in the executor.

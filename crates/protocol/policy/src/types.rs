@@ -37,11 +37,11 @@ impl Timestamp {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The next time that is a whole multiple of `every` since boot. Timers set this way fire together in all
+    /// The next time that is a whole multiple of `interval` since boot. Timers set this way fire together in all
     /// processes.
-    pub fn next_multiple_of(self, every: Duration) -> Self {
-        let every = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX).max(1);
-        Self((self.0 / every).saturating_add(1).saturating_mul(every))
+    pub fn next_multiple_of(self, interval: Duration) -> Self {
+        let interval = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX).max(1);
+        Self((self.0 / interval).saturating_add(1).saturating_mul(interval))
     }
 }
 
@@ -73,15 +73,16 @@ pub struct NameError {
 
 const LABEL_RULE: &str = "use 1 to 64 characters from a-z, 0-9, `-`, `.`, `_`, starting with a letter or digit";
 
-fn is_valid_label(s: &str) -> bool {
-    !s.is_empty()
-        && s.len() <= 64
-        && s.as_bytes()[0].is_ascii_alphanumeric()
-        && s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.' | b'_'))
+/// Whether the text follows [`LABEL_RULE`].
+fn is_valid_label(text: &str) -> bool {
+    !text.is_empty()
+        && text.len() <= 64
+        && text.as_bytes()[0].is_ascii_alphanumeric()
+        && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.' | b'_'))
 }
 
-fn is_valid_subject_name(s: &str) -> bool {
-    is_valid_label(s.strip_suffix("/agent").unwrap_or(s))
+fn is_valid_subject_name(text: &str) -> bool {
+    is_valid_label(text.strip_suffix("/agent").unwrap_or(text))
 }
 
 macro_rules! name {

@@ -10,14 +10,14 @@ pub(super) enum Activity<'a> {
     /// A complete message from the model. It replaces any earlier message as the tick's answer.
     Message(&'a str),
     /// The next piece of a streamed message.
-    Piece(&'a str),
+    MessagePiece(&'a str),
     /// A message that was too large to keep.
-    Unread,
+    OversizedMessage,
     ToolCall(ToolCall<'a>),
     /// A tool has started. Its call is reported together with its result.
     ToolStarted(ToolCall<'a>),
     /// A tool's result that was too large to keep.
-    UnreadResult,
+    OversizedResult,
     /// Whether the CLI offers the model a shell.
     OffersShell(bool),
     /// A tool has finished. `output` is its output or error.
@@ -29,6 +29,7 @@ pub(super) enum Activity<'a> {
 }
 
 impl<'a> Activity<'a> {
+    /// Extracts the messages, tool calls and tool results from one JSON event of a CLI.
     pub fn parse(format: EventFormat, event: &'a Value) -> Vec<Self> {
         match format {
             EventFormat::Claude => claude_activities(event),
@@ -44,9 +45,11 @@ impl<'a> Activity<'a> {
     }
 }
 
+/// Builds a tool call from its JSON fields. Of its `input`, only the main argument is kept, such as the command or
+/// path.
 fn parse_call<'a>(id: &'a Value, tool: &'a Value, input: &'a Value) -> ToolCall<'a> {
-    const ARGUMENTS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
-    let argument = ARGUMENTS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
+    const ARGUMENT_KEYS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
+    let argument = ARGUMENT_KEYS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
     ToolCall { id: json_text(id), tool: json_text(tool), kind: ToolKind::from_tool_name(json_text(tool)), argument }
 }
 
@@ -62,7 +65,7 @@ pub(super) struct ResultSummary<'a> {
     pub tool_calls: Option<u64>,
     pub has_structured_answer: bool,
     /// The names of the tools whose calls were denied, one per call.
-    pub denied: Vec<&'a str>,
+    pub denied_tools: Vec<&'a str>,
 }
 
 impl<'a> ResultSummary<'a> {
@@ -77,11 +80,12 @@ impl<'a> ResultSummary<'a> {
             stop_reason: first(&["/stop_reason", "/stopReason"]).and_then(Value::as_str),
             tool_calls: first(&["/stats/tool_calls", "/stats/tools/totalCalls"]).and_then(Value::as_u64),
             has_structured_answer: first(&["/structured_output"]).is_some(),
-            denied: denied.map(|call| call["tool_name"].as_str().unwrap_or(json_text(&call["action"]))).collect(),
+            denied_tools: denied.map(|call| call["tool_name"].as_str().unwrap_or(json_text(&call["action"]))).collect(),
         }
     }
 }
 
+/// Extracts the activities from one event in Claude Code's format. A null `message` is one that was too large to keep.
 fn claude_activities(event: &Value) -> Vec<Activity<'_>> {
     let message = &event["message"];
     let blocks = message["content"].as_array().into_iter().flatten();
@@ -93,7 +97,7 @@ fn claude_activities(event: &Value) -> Vec<Activity<'_>> {
         }
         // Ignore the CLI's own notices, which it formats as assistant messages.
         "assistant" if event["error"].is_string() || message["model"] == "<synthetic>" => Vec::new(),
-        "assistant" if message.is_null() => vec![Activity::Unread],
+        "assistant" if message.is_null() => vec![Activity::OversizedMessage],
         "assistant" => blocks
             .filter_map(|block| match json_text(&block["type"]) {
                 "text" => Some(Activity::Message(json_text(&block["text"]))),
@@ -101,13 +105,13 @@ fn claude_activities(event: &Value) -> Vec<Activity<'_>> {
                 _ => None,
             })
             .collect(),
-        "user" if message.is_null() => vec![Activity::UnreadResult],
-        "user" => blocks.filter(|block| block["type"] == "tool_result").map(claude_tool_result).collect(),
+        "user" if message.is_null() => vec![Activity::OversizedResult],
+        "user" => blocks.filter(|block| block["type"] == "tool_result").map(parse_claude_tool_result).collect(),
         _ => Vec::new(),
     }
 }
 
-fn claude_tool_result(block: &Value) -> Activity<'_> {
+fn parse_claude_tool_result(block: &Value) -> Activity<'_> {
     let content = block["content"].as_str().unwrap_or(json_text(&block["content"][0]["text"]));
     let (end, output) = if block["is_error"] == true {
         parse_claude_exit(content).or_else(|| parse_qwen_exit(content)).unwrap_or((ToolEnd::Failed, content))
@@ -139,6 +143,7 @@ fn parse_qwen_exit(content: &str) -> Option<(ToolEnd, &str)> {
     Some((ToolEnd::Exited(status), if output == "(empty)" { "" } else { output }))
 }
 
+/// Extracts the activities from one of Codex's item events. A completed tool item holds both the call and its result.
 fn codex_activities(event: &Value) -> Vec<Activity<'_>> {
     let item = &event["item"];
     let id = json_text(&item["id"]);
@@ -151,11 +156,15 @@ fn codex_activities(event: &Value) -> Vec<Activity<'_>> {
     let output_key = if end == ToolEnd::Denied { "command" } else { "aggregated_output" };
     let output = item[output_key].as_str().unwrap_or(json_text(&item["error"]["message"]));
 
-    match json_text(&item["type"]) {
-        "command_execution" | "mcp_tool_call" if event["type"] == "item.started" => {
-            vec![Activity::ToolStarted(parse_call(&item["id"], &item["type"], item))]
-        }
-        _ if event["type"] != "item.completed" => Vec::new(),
+    let item_type = json_text(&item["type"]);
+    if event["type"] == "item.started" && matches!(item_type, "command_execution" | "mcp_tool_call") {
+        return vec![Activity::ToolStarted(parse_call(&item["id"], &item["type"], item))];
+    }
+    if event["type"] != "item.completed" {
+        return Vec::new();
+    }
+
+    match item_type {
         "agent_message" => vec![Activity::Message(json_text(&item["text"]))],
         "error" | "reasoning" | "todo_list" => Vec::new(),
         // Codex gives no cause for a failed edit. The sandbox may have denied the edit, so the call is no evidence that
@@ -169,8 +178,10 @@ fn codex_activities(event: &Value) -> Vec<Activity<'_>> {
 
 /// The error in a line that Codex's tool router has logged. Codex prints no event for a call that it does not start.
 pub(super) fn codex_router_error(line: &str) -> Option<&str> {
-    let (source, error) = line.split_once(" ERROR codex_core::tools::router: error=")?;
-    (!source.contains(' ')).then_some(error)
+    let (prefix, error) = line.split_once(" ERROR codex_core::tools::router: error=")?;
+    // Codex's own log line has only a timestamp before the level. More words mean that the line is quoted.
+    let is_quoted = prefix.contains(' ');
+    if is_quoted { None } else { Some(error) }
 }
 
 /// Returns the command and the reason, if an error of Codex's tool router says that a rule or a hook refused a command.
@@ -185,13 +196,14 @@ pub(super) fn parse_codex_refusal(error: &str) -> Option<(&str, &str)> {
     Some((command, reason))
 }
 
+/// Parses one event of Gemini CLI as a piece of the model's message, a tool call or a tool result.
 fn gemini_activity(event: &Value) -> Option<Activity<'_>> {
     let error = &event["error"];
     let output = error["message"].as_str().unwrap_or(json_text(&event["output"]));
     let ended = |end| Activity::ToolEnded { id: json_text(&event["tool_id"]), end, output };
 
     Some(match json_text(&event["type"]) {
-        "message" if event["role"] == "assistant" => Activity::Piece(json_text(&event["content"])),
+        "message" if event["role"] == "assistant" => Activity::MessagePiece(json_text(&event["content"])),
         "tool_use" => Activity::tool_call(&event["tool_id"], &event["tool_name"], &event["parameters"]),
         "tool_result" if event["status"] != "error" => {
             let (end, output) = parse_gemini_exit(output).unwrap_or((ToolEnd::Succeeded, output));
@@ -219,13 +231,14 @@ fn parse_gemini_exit(output: &str) -> Option<(ToolEnd, &str)> {
     is_missing_command.then_some((ToolEnd::Exited(127), output))
 }
 
+/// Parses one event of Grok Build as a piece of the model's message, a tool call or a tool result.
 fn grok_activity(event: &Value) -> Option<Activity<'_>> {
     let output = json_text(&event["content"][0]["content"]["text"]);
     let ended = |end| Activity::ToolEnded { id: json_text(&event["toolCallId"]), end, output };
     let failure_status = event["rawOutput"]["exit_code"].as_i64().filter(|status| *status != 0);
 
     Some(match (json_text(&event["type"]), json_text(&event["status"])) {
-        ("text", _) => Activity::Piece(json_text(&event["data"])),
+        ("text", _) => Activity::MessagePiece(json_text(&event["data"])),
         ("tool_call", _) => Activity::tool_call(&event["toolCallId"], &event["toolName"], &event["rawInput"]),
         ("tool_call_update", "completed") => ended(failure_status.map_or(ToolEnd::Succeeded, ToolEnd::Exited)),
         ("tool_call_update", "failed") => ended(ToolEnd::Failed),
@@ -233,12 +246,13 @@ fn grok_activity(event: &Value) -> Option<Activity<'_>> {
     })
 }
 
+/// Extracts the activities from the `step_update` of one event of Antigravity CLI.
 fn agy_activities(step: &Value) -> Vec<Activity<'_>> {
     let tool = &step["tool_info"];
     // One event holds both the call and its result, so the tool's name is enough to match them.
     let name = &step["tool_name"];
     let end = match (json_text(&step["step_type"]), json_text(&step["state"])) {
-        ("agent_response", _) => return vec![Activity::Piece(json_text(&step["text_delta"]))],
+        ("agent_response", _) => return vec![Activity::MessagePiece(json_text(&step["text_delta"]))],
         ("tool", "DONE") if !tool["error"].is_object() => ToolEnd::Succeeded,
         ("tool", "DONE" | "ERROR") => ToolEnd::Failed,
         ("tool", "ACTIVE") => return vec![Activity::ToolStarted(parse_call(name, name, &tool["parameters"]))],

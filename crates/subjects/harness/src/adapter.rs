@@ -30,19 +30,19 @@ pub struct CliAdapter {
     pub program: &'static str,
     pub vendor: &'static str,
     /// Arguments that select headless mode and the output format.
-    pub headless: &'static [&'static str],
+    pub headless_args: &'static [&'static str],
     /// The flag before the prompt. If the flag ends with `=`, flag and prompt form one argument.
     pub prompt_flag: &'static str,
     pub default_prompt: &'static str,
     /// Arguments for `permissions = "edit"`, if the CLI has such a mode.
-    pub edit: Option<&'static [&'static str]>,
+    pub edit_args: Option<&'static [&'static str]>,
     /// Arguments for `permissions = "full"`.
-    pub full: &'static [&'static str],
+    pub full_access_args: &'static [&'static str],
     /// Flags and flag values that let the model write files or run commands.
-    pub grants: &'static [&'static str],
+    pub permission_grants: &'static [&'static str],
     /// The CLI's structured output format, if any.
     pub(crate) format: Option<EventFormat>,
-    pub(crate) layout: ErrorLayout,
+    pub(crate) error_layout: ErrorLayout,
     /// Whether the CLI can exit 0 with no output after an API error.
     pub hides_api_errors: bool,
     /// Whether the CLI exits with the HTTP status modulo 256 after an API error.
@@ -53,7 +53,7 @@ pub struct CliAdapter {
     /// a model's answer.
     pub(crate) error_output: Pattern,
     /// Patterns that map the CLI's error text to a cause, such as quota or login.
-    pub(crate) rules: &'static [WordingRule],
+    pub(crate) wording_rules: &'static [WordingRule],
     /// Matches the CLI's internal errors, which it reports as if the API had refused the request.
     pub(crate) internal_errors: Option<Pattern>,
     /// The models that it runs by default, if they are not its own vendor's.
@@ -64,17 +64,17 @@ pub struct CliAdapter {
     pub subcommands: &'static [&'static str],
     /// The options of a hand-written command that a preset can reproduce.
     pub options: &'static [(OptionRole, &'static [&'static str])],
-    /// If `extra_args` has one of these flags, the preset leaves out the `headless` arguments.
-    pub overridable: &'static [&'static str],
+    /// If `extra_args` has one of these flags, the preset leaves out `headless_args`.
+    pub overridable_flags: &'static [&'static str],
     pub extra_directory: ExtraDirectory,
-    pub reports: UsageReporting,
+    pub usage_reporting: UsageReporting,
     /// The flag that limits a run's cost, in US dollars.
     pub budget_flag: Option<&'static str>,
     /// The flag with which `stream-json` output reports hooks.
     pub hook_flag: Option<&'static str>,
     /// The arguments with which it loads its settings and stops, for lack of a prompt. `None` if it needs no such
     /// check.
-    pub validation: Option<&'static [&'static str]>,
+    pub validation_args: Option<&'static [&'static str]>,
     /// Whether it exits when a tool call needs approval, instead of only failing that call.
     pub stops_at_denial: bool,
     /// Whether it runs its commands in the user's login shell. The others start a plain bash.
@@ -153,13 +153,13 @@ impl CliAdapter {
     /// Whether this command line makes the CLI print its structured output.
     pub fn selects_json(&self, command: &[String]) -> bool {
         let words = option_words(command);
-        let supports = |flag| self.headless.contains(&flag);
-        if supports("--json") && words.contains(&"--json") {
+        let cli_has_flag = |flag| self.headless_args.contains(&flag);
+        if cli_has_flag("--json") && words.contains(&"--json") {
             return true;
         }
 
-        let format = words.windows(2).rfind(|pair| pair[0] == "--output-format");
-        supports("--output-format") && format.is_some_and(|pair| pair[1].ends_with("json"))
+        let last_format_option = words.windows(2).rfind(|pair| pair[0] == "--output-format");
+        cli_has_flag("--output-format") && last_format_option.is_some_and(|pair| pair[1].ends_with("json"))
     }
 }
 

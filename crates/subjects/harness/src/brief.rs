@@ -26,7 +26,8 @@ const REPLACEMENTS: [(&str, &str); 6] = [
     ("API Error: ", "the API reports "),
 ];
 
-/// Appends `brief` to the command-line argument that ends with the prompt.
+/// Appends `brief` to the command-line argument that ends with the prompt. The brief is escaped, and cut to fit the
+/// limit on an argument's length. If there is no space at all, nothing is appended.
 pub fn append_to_prompt(prompt: &mut String, brief: &str) {
     let Some(free) = MAX_ARGUMENT.checked_sub(prompt.len() + HEADER.len() + TRUNCATION_NOTE.len() + FOOTER.len())
     else {

@@ -8,7 +8,7 @@ use crate::{Harness, OutputCapture, TokenUsage};
 use serde::{Deserialize, Serialize};
 
 /// The flag with which a budget can be added to `argv`. `None` if the CLI has none, or the operator already passes it.
-pub fn addable_flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
+pub fn addable_budget_flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
     cli.adapter().budget_flag.filter(|flag| !option_words(argv).contains(flag))
 }
 
@@ -17,9 +17,11 @@ pub fn is_flag_in_help(flag: &str, help: &str) -> bool {
     listed_flags(help).contains(&flag)
 }
 
-/// The arguments that set a budget. claude refuses 0, so the minimum is one millionth, with which it makes one request.
-pub fn limit_arguments(flag: &str, budget: u64) -> [String; 2] {
-    [flag.to_owned(), (budget.max(1) as f64 / 1e6).to_string()]
+/// The two command-line arguments that set a budget: `flag`, and the amount in US dollars. claude refuses 0, so the
+/// minimum is one millionth, with which it makes one request.
+pub fn limit_arguments(flag: &str, budget_micros: u64) -> [String; 2] {
+    let budget_usd = budget_micros.max(1) as f64 / 1e6;
+    [flag.to_owned(), budget_usd.to_string()]
 }
 
 /// What a run's output says about its tokens and cost.
@@ -27,15 +29,15 @@ pub fn limit_arguments(flag: &str, budget: u64) -> [String; 2] {
 pub struct RunSpending {
     pub(crate) session_id: Option<String>,
     /// The usage in the CLI's results.
-    pub(crate) reported: Option<TokenUsage>,
+    pub(crate) reported_usage: Option<TokenUsage>,
     /// Whether the results list what this run alone has used.
     pub(crate) is_itemised: bool,
     /// The last result's usage by model, which may be the whole session's.
-    pub(crate) by_model: TokenUsage,
+    pub(crate) usage_by_model: TokenUsage,
     /// The tokens of the messages before the last result.
-    pub(crate) streamed: TokenUsage,
+    pub(crate) streamed_usage: TokenUsage,
     /// The tokens that no reported cost covers.
-    pub(crate) unpriced: Option<TokenUsage>,
+    pub(crate) unpriced_usage: Option<TokenUsage>,
     /// The average price in a resumed session, if the run's own cost is unknown.
     pub(crate) session_price: Option<TokenPrice>,
     /// Whether the CLI ended the run at a budget, which may be the operator's.
@@ -62,42 +64,45 @@ impl RunSpending {
 
     /// All tokens of the run, including the unpriced ones. The cost is only what the CLI reported, with no estimate.
     pub fn usage(&self) -> Option<TokenUsage> {
-        self.reported.into_iter().chain(self.unpriced).reduce(TokenUsage::plus_tokens)
+        self.reported_usage.into_iter().chain(self.unpriced_usage).reduce(TokenUsage::plus_tokens)
     }
 
     /// The average price of a token in this run. `None` if the CLI reported no cost or no tokens.
-    pub fn price(&self) -> Option<TokenPrice> {
+    pub fn average_token_price(&self) -> Option<TokenPrice> {
         // A result that ends at the budget leaves out the tokens of the last request, but not their cost.
-        let weight = self.reported?.weighted_tokens().max(self.streamed.weighted_tokens());
+        let weight = self.reported_usage?.weighted_tokens().max(self.streamed_usage.weighted_tokens());
         TokenPrice::from_cost(self.cost_micros(), weight)
     }
 
-    /// Whether the CLI ended the run because it had used up `budget`.
-    pub fn was_stopped_by_budget(&self, budget: u64) -> bool {
-        self.has_reached_budget && self.cost_micros() >= budget
+    /// Whether the CLI ended the run because it had used up `budget_micros`.
+    pub fn was_stopped_by_budget(&self, budget_micros: u64) -> bool {
+        self.has_reached_budget && self.cost_micros() >= budget_micros
     }
 
     /// The amount that counts towards the daily limit: the reported cost, plus an estimate for the unpriced tokens.
-    /// `price` is the last reported price, and `budget` is the budget that the CLI was given.
+    /// `last_price` is the last reported price, and `budget_micros` is the budget that the CLI was given.
     ///
     /// If every tick is killed, no price is ever reported. Each tick is then charged half of its budget, until one ends
     /// at its budget and reports a price.
-    pub fn chargeable_micros(&self, price: Option<TokenPrice>, budget: Option<u64>) -> u64 {
-        let estimate = match price.or(self.session_price) {
-            _ if self.unpriced_tokens() == 0 => 0,
+    pub fn chargeable_micros(&self, last_price: Option<TokenPrice>, budget_micros: Option<u64>) -> u64 {
+        if self.unpriced_tokens() == 0 {
+            return self.cost_micros();
+        }
+
+        let estimate = match last_price.or(self.session_price) {
             Some(price) => {
-                (self.unpriced.map_or(0.0, TokenUsage::weighted_tokens) * price.micros_per_token).round() as u64
+                (self.unpriced_usage.map_or(0.0, TokenUsage::weighted_tokens) * price.micros_per_token).round() as u64
             }
-            None => budget.map_or(0, |budget| budget / 2),
+            None => budget_micros.map_or(0, |budget| budget / 2),
         };
         self.cost_micros().saturating_add(estimate)
     }
 
     pub(crate) fn unpriced_tokens(&self) -> u64 {
-        self.unpriced.map_or(0, TokenUsage::total_tokens)
+        self.unpriced_usage.map_or(0, TokenUsage::total_tokens)
     }
 
     fn cost_micros(&self) -> u64 {
-        self.reported.and_then(|usage| usage.cost_usd).map_or(0, usd_to_micros)
+        self.reported_usage.and_then(|usage| usage.cost_usd).map_or(0, usd_to_micros)
     }
 }

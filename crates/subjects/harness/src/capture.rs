@@ -24,8 +24,8 @@ const HEAD_BYTES: usize = 4096;
 /// A model that has been silent for longer, or for over half of its tick, is not taken to be working.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
 
-/// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `OutputCapture::default()` keeps the
-/// bytes but parses no events.
+/// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `OutputCapture::default()`
+/// keeps the bytes but parses no events.
 #[derive(Debug, Default)]
 pub struct OutputCapture {
     adapter: Option<&'static CliAdapter>,
@@ -48,8 +48,8 @@ pub struct OutputCapture {
     result_left_tasks: bool,
     /// The latest event that affects the outcome. `None` if the output is not structured.
     pub(super) last_event: Option<CliEvent>,
-    pub(super) quota_reset: Option<u64>,
-    pub(super) meter: UsageMeter,
+    pub(super) quota_reset_at: Option<u64>,
+    pub(super) usage_meter: UsageMeter,
     pub(super) work: WorkEvidence,
     /// The model's answer as JSON. Set only if the CLI was given a JSON schema and reports this answer separately from
     /// its text.
@@ -58,11 +58,11 @@ pub struct OutputCapture {
     pub(super) pending_error: Option<CliError>,
     retries: Retries,
     /// Whether the CLI has reported a result after real work, and has not begun another turn.
-    worked: bool,
+    has_completed_work: bool,
     /// How far into the tick the model or one of its tools was last seen to work.
-    active_at: Option<Duration>,
-    /// The number of the model's events at `active_at`.
-    events_seen: u64,
+    last_active_at: Option<Duration>,
+    /// The number of the model's events at `last_active_at`.
+    events_at_last_activity: u64,
     /// Whether grok has listed its commands. It has no other event until its vendor answers.
     has_listed_commands: bool,
 }
@@ -79,13 +79,14 @@ impl OutputCapture {
         let Some(adapter) = self.adapter else { return };
         for byte in bytes {
             match self.json.push(*byte) {
-                Some(StreamItem::Object(object)) => self.record_object(adapter, &object),
+                Some(StreamItem::Object(object)) => self.record_json_object(adapter, &object),
                 Some(StreamItem::Text) => self.saw_text = true,
                 None => {}
             }
         }
     }
 
+    /// Adds bytes of standard error, and looks in them for Codex's tool errors and for notices of retried requests.
     pub fn push_stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
         self.events_at_stderr = self.work.model_events;
@@ -103,6 +104,7 @@ impl OutputCapture {
         }
     }
 
+    /// Collects Codex's stderr line by line, and records each complete line that is an error of its tool router.
     fn push_codex_log_byte(&mut self, byte: u8) {
         if byte == b'\n' {
             if let Some(error) = activity::codex_router_error(&String::from_utf8_lossy(&self.stderr_line)) {
@@ -114,7 +116,7 @@ impl OutputCapture {
         }
     }
 
-    pub fn outcome(&self, ended: ProcessEnd, duration: Duration) -> FinishedRun<'_> {
+    pub fn to_finished_run(&self, ended: ProcessEnd, duration: Duration) -> FinishedRun<'_> {
         FinishedRun { ended, duration, stdout: self.stdout(), stderr: self.stderr() }
     }
 
@@ -151,8 +153,8 @@ impl OutputCapture {
     }
 
     /// Whether the output shows that the model made no call, other than to plan its work.
-    pub fn has_made_no_call(&self) -> bool {
-        self.work.has_made_no_call()
+    pub fn has_made_no_tool_call(&self) -> bool {
+        self.work.has_made_no_tool_call()
     }
 
     /// The latest call that still awaits its result.
@@ -163,7 +165,7 @@ impl OutputCapture {
     /// The CLI's complaints about rule files that it could not load, and about hooks that could not start.
     pub fn rule_errors(&self) -> RuleErrors {
         let unloaded = rule_errors::find_load_error(&String::from_utf8_lossy(&self.stderr_head));
-        RuleErrors { unloaded, ..self.rule_errors.clone() }
+        RuleErrors { load_error: unloaded, ..self.rule_errors.clone() }
     }
 
     /// Like [`Self::answer`], but the start of stdout if the output is not structured.
@@ -188,7 +190,7 @@ impl OutputCapture {
 
     /// The lock files that the command or its tools complained about. The paths are untrusted, and may be relative.
     pub fn blocking_lock_files(&self) -> Vec<String> {
-        let mut found = self.work.locks.clone();
+        let mut found = self.work.lock_paths.clone();
         locks::collect_lock_paths(&self.stderr.text(), &mut found);
         match &self.last_event {
             Some(CliEvent::Failed(error)) => locks::collect_lock_paths(&error.text, &mut found),
@@ -224,15 +226,16 @@ impl OutputCapture {
     /// Records that the tick is active at `elapsed`, if the model has produced an event since the last call, or a tool
     /// is running. Call this about once a second.
     pub fn record_activity_time(&mut self, elapsed: Duration) {
-        if self.work.model_events > self.events_seen || self.work.awaits_result {
-            self.events_seen = self.work.model_events;
-            self.active_at = Some(elapsed);
+        if self.work.model_events > self.events_at_last_activity || self.work.awaits_tool_result {
+            self.events_at_last_activity = self.work.model_events;
+            self.last_active_at = Some(elapsed);
         }
     }
 
     /// Whether the model or one of its tools still worked at the end of a tick that took `duration`.
-    pub(super) fn was_working(&self, duration: Duration) -> bool {
-        self.active_at.is_some_and(|at| duration.saturating_sub(at) <= MAX_PAUSE.min(duration / 2))
+    pub(super) fn was_working_at_end(&self, duration: Duration) -> bool {
+        let max_pause = MAX_PAUSE.min(duration / 2);
+        self.last_active_at.is_some_and(|at| duration.saturating_sub(at) <= max_pause)
     }
 
     /// Whether the model went on after the last output on stderr, which therefore did not stop it.
@@ -241,7 +244,7 @@ impl OutputCapture {
     }
 
     pub fn spending(&self) -> RunSpending {
-        self.meter.spending()
+        self.usage_meter.spending()
     }
 
     /// Stops parsing JSON events. Call this before killing the CLI, because a result that it prints in response to the
@@ -250,7 +253,8 @@ impl OutputCapture {
         self.adapter = None;
     }
 
-    fn record_object(&mut self, adapter: &CliAdapter, object: &Value) {
+    /// Updates the summary with one JSON object from stdout, if that object is one of the CLI's events.
+    fn record_json_object(&mut self, adapter: &CliAdapter, object: &Value) {
         self.has_listed_commands |= object["type"] == "available_commands";
 
         // Decide whether this JSON is a CLI event. If the output began with plain text, the JSON is taken as part of
@@ -271,49 +275,52 @@ impl OutputCapture {
 
         self.retries.record(adapter, &event);
         match event {
-            CliEvent::QuotaReset(at) => self.quota_reset = at,
+            CliEvent::QuotaReset(at) => self.quota_reset_at = at,
             CliEvent::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),
             CliEvent::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
-            CliEvent::RequestUsage => self.meter.record_request(object),
-            CliEvent::Thoughts => self.meter.record_thoughts(object),
+            CliEvent::RequestUsage => self.usage_meter.record_request(object),
+            CliEvent::ThinkingTokens => self.usage_meter.record_thinking_tokens(object),
             CliEvent::Succeeded | CliEvent::Failed(_) => self.record_result(format, event, result_fields(object)),
             CliEvent::Retry(ref error) | CliEvent::Error(ref error) => {
                 self.pending_error = Some(error.clone());
-                self.worked = false;
+                self.has_completed_work = false;
                 self.last_event = Some(event);
             }
             CliEvent::Started | CliEvent::Progress => {
-                self.meter.record_message(&object["message"]);
-                let before = self.work.model_events;
+                self.usage_meter.record_message(&object["message"]);
+                let events_before = self.work.model_events;
                 self.work.record(format, Activity::parse(format, object));
-                if self.work.model_events > before {
+                if self.work.model_events > events_before {
                     self.pending_error = None;
-                    self.worked = false;
+                    self.has_completed_work = false;
                 }
                 self.last_event = Some(event);
             }
         }
     }
 
+    /// Records the CLI's result event, a success or a failure, with its answer and usage. The event before it can add
+    /// details to a failure, or overrule a success.
     fn record_result(&mut self, format: EventFormat, mut event: CliEvent, fields: &Value) {
         let summary = ResultSummary::parse(fields);
         self.result_left_tasks = self.background_tasks > 0;
         // When a background task ends, Claude can print a second, empty result. Keep the first result's success.
-        if self.worked && summary.turns == Some(0) {
+        if self.has_completed_work && summary.turns == Some(0) {
             self.last_event = Some(CliEvent::Succeeded);
             return;
         }
 
         let structured_answer = fields.get("structured_output").filter(|answer| answer.is_object());
         self.structured_answer = structured_answer.map(Value::to_string);
-        self.meter.record_result(fields);
+        self.usage_meter.record_result(fields);
 
         match (&mut event, &self.last_event) {
-            (CliEvent::Failed(result), Some(CliEvent::Error(detail))) => result.complete_from(detail),
+            (CliEvent::Failed(result), Some(CliEvent::Error(detail))) => result.fill_missing_details_from(detail),
             // A success event straight after a failure does not cancel the failure.
             (CliEvent::Succeeded, Some(CliEvent::Failed(_))) => return,
+            // Gemini CLI reports success even after it has ended the model's turn early.
             (CliEvent::Succeeded, Some(CliEvent::Error(stop)))
-                if format == EventFormat::Gemini && stop.kind.is_some() =>
+                if format == EventFormat::Gemini && stop.reason_from_type.is_some() =>
             {
                 event = CliEvent::Failed(stop.clone());
             }
@@ -321,7 +328,7 @@ impl OutputCapture {
             _ => {}
         }
 
-        self.worked = matches!(event, CliEvent::Succeeded) && self.work.shortfall(format).is_none();
+        self.has_completed_work = matches!(event, CliEvent::Succeeded) && self.work.find_shortfall(format).is_none();
         self.last_event = Some(event);
     }
 }

@@ -17,6 +17,7 @@ pub(super) fn external_cause(adapter: &CliAdapter, error: &CliError) -> Option<R
         return None;
     }
 
+    // Any other refusal by the API is a setup problem, unless it mentions the login or the quota.
     let account_rule = ACCOUNT.iter().find(|rule| rule.pattern.is_match(&error.text));
     Some(account_rule.map_or(Reason::Setup, |rule| rule.reason))
 }
@@ -28,12 +29,13 @@ pub(super) fn recognised_cause(adapter: &CliAdapter, error: &CliError) -> Option
         return exhausted_resource(error).or(Some(Reason::Setup));
     }
 
+    // Finds the first wording rule that matches, among those whose reason is `allowed`.
     let by_wording = |allowed: fn(Reason) -> bool| {
-        let mut rules = adapter.rules.iter().chain(API).chain(GENERIC).filter(|rule| allowed(rule.reason));
+        let mut rules = adapter.wording_rules.iter().chain(API).chain(GENERIC).filter(|rule| allowed(rule.reason));
         rules.find(|rule| rule.pattern.is_match(text)).map(|rule| rule.reason)
     };
 
-    let status = error.status.filter(|status| (400..600).contains(status));
+    let status = error.http_status.filter(|status| (400..600).contains(status));
     if let Some(status) = status.or_else(|| HTTP_STATUS.first_capture(text)?.parse().ok()) {
         // Classify by HTTP status first. Where vendors use one 4xx status for several causes, use the error's type or
         // text to choose among them.
@@ -46,9 +48,9 @@ pub(super) fn recognised_cause(adapter: &CliAdapter, error: &CliError) -> Option
             403 if WEB_PAGE.is_match(text) => Reason::NetworkDown,
             403 => {
                 let quota_or_setup = by_wording(|reason| matches!(reason, Reason::Quota | Reason::Setup));
-                quota_or_setup.or(error.kind).unwrap_or(Reason::Auth)
+                quota_or_setup.or(error.reason_from_type).unwrap_or(Reason::Auth)
             }
-            _ => match error.kind {
+            _ => match error.reason_from_type {
                 Some(reason) => reason,
                 None => {
                     by_wording(|reason| is_account_problem(reason) || reason == Reason::Setup).unwrap_or(Reason::Setup)
@@ -57,9 +59,9 @@ pub(super) fn recognised_cause(adapter: &CliAdapter, error: &CliError) -> Option
         });
     }
 
-    if let Some(reason) = error.kind.or_else(|| exhausted_resource(error)) {
+    if let Some(reason) = error.reason_from_type.or_else(|| exhausted_resource(error)) {
         Some(reason)
-    } else if is_about_own_file(error) {
+    } else if is_about_cli_settings_or_state(error) {
         Some(Reason::Setup)
     } else if is_crash(error) {
         None
@@ -69,7 +71,7 @@ pub(super) fn recognised_cause(adapter: &CliAdapter, error: &CliError) -> Option
 }
 
 /// Whether the CLI cannot use one of its settings or state files. A damaged installation is BROKEN instead.
-fn is_about_own_file(error: &CliError) -> bool {
+fn is_about_cli_settings_or_state(error: &CliError) -> bool {
     error.text.lines().any(|line| FILE_ERROR.is_match(line) && !INSTALLATION.is_match(line))
 }
 
@@ -85,7 +87,7 @@ pub(super) fn is_api_refusal(adapter: &CliAdapter, error: &CliError) -> bool {
     }
 
     let is_internal = adapter.internal_errors.as_ref().is_some_and(|errors| errors.is_match(&error.text));
-    (error.from_api && !is_internal) || API_MARKER.is_match(&error.text)
+    (error.is_from_api && !is_internal) || API_MARKER.is_match(&error.text)
 }
 
 pub(super) fn is_crash(error: &CliError) -> bool {

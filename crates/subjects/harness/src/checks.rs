@@ -54,7 +54,7 @@ pub fn validate_persona(
     agent_metrics: SocketAddr,
     wrapper_metrics: SocketAddr,
 ) -> Result<PersonaSettings, ConfigError> {
-    let Some(Located { value, place }) = keys.get(|p| &p.vendor) else {
+    let Some(Located { value, location: place }) = keys.get(|p| &p.vendor) else {
         return header.refuse(format!("persona {name} has no `vendor`"));
     };
     place.check_known("vendor", value, VENDORS)?;
@@ -70,12 +70,12 @@ pub fn validate_persona(
         working_dir,
         patterns: [compile_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
         probe: match keys.get(|p| &p.probe) {
-            Some(at) => optional_command(at)?,
+            Some(at) => validate_optional_command(at)?,
             None => tick.default_probe.clone(),
         },
         blocked_retry_max: duration_in_range(keys.get(|p| &p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
-        install_paths: absolute_paths(keys.get(|p| &p.install_paths))?,
-        settings_files: absolute_paths(keys.get(|p| &p.settings_files))?,
+        install_paths: validate_absolute_paths(keys.get(|p| &p.install_paths))?,
+        settings_files: validate_absolute_paths(keys.get(|p| &p.settings_files))?,
         work: work::validate_settings(keys, &tick)?,
         tick_interval: duration_in_range(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
         tick_limit: duration_in_range(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
@@ -83,7 +83,7 @@ pub fn validate_persona(
         command: tick.argv,
         harness: tick.harness,
         keep_sessions: keys.get(|p| &p.keep_sessions).is_some_and(|at| *at.value),
-        overridden: tick.overridden,
+        overridden: tick.override_notes,
         agent_metrics,
         wrapper_metrics,
     })
@@ -91,15 +91,15 @@ pub fn validate_persona(
 
 /// Validates an optional command. An empty list gives `None`, so that users can turn off a command set by default or by
 /// an earlier file.
-fn optional_command(at: Located<'_, Vec<String>>) -> Result<Option<Vec<String>>, ConfigError> {
-    if at.value.is_empty() {
+fn validate_optional_command(argv: Located<'_, Vec<String>>) -> Result<Option<Vec<String>>, ConfigError> {
+    if argv.value.is_empty() {
         return Ok(None);
     }
-    at.command().map(Some)
+    argv.to_argv().map(Some)
 }
 
 /// Validates a list of absolute paths, each of which may end with a slash. A key that is not set gives an empty list.
-fn absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<Vec<PathBuf>, ConfigError> {
+fn validate_absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<Vec<PathBuf>, ConfigError> {
     let Some(at) = written else { return Ok(Vec::new()) };
 
     for path in at.value {
@@ -110,15 +110,17 @@ fn absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<Vec<PathB
     Ok(at.value.iter().map(PathBuf::from).collect())
 }
 
+/// Compiles the persona's `[[patterns]]`, from the last file that has any. Refuses an invalid regular expression, and
+/// one that matches every line.
 fn compile_patterns(keys: &MergedTable<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
     let Some(list) = keys.last_list(|p| p.patterns.as_ref()) else { return Ok(Vec::new()) };
     let compile = |pattern: &PatternFragment| {
-        let Located { value, place } = list.locate(&pattern.regex);
+        let Located { value, location: place } = list.locate(&pattern.regex);
         let compiled = regex::RegexBuilder::new(value).case_insensitive(true).size_limit(1 << 20).build();
         let regex = compiled.map_err(|error| {
-            let why = error.to_string();
-            let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            place.error_with_remark("invalid regular expression", why)
+            let message = error.to_string();
+            let cause = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            place.error_with_remark("invalid regular expression", cause)
         })?;
 
         if regex.is_match("") {

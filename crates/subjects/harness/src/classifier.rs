@@ -38,10 +38,11 @@ const LAST_LINES: usize = 20;
 /// A quota's reset time is searched for within this many lines of the line that matched a pattern.
 const NEARBY_LINES: usize = 5;
 
+/// A finished tick's classification, with the details that explain it.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct TickReport {
-    pub reading: TickClassification,
+    pub classification: TickClassification,
     /// The line that best explains a failure. It is untrusted: sanitise it before showing it.
     pub error_line: Option<String>,
     /// The fault that `error_line` explains in our own words.
@@ -55,11 +56,12 @@ pub struct TickReport {
 impl TickReport {
     const GOOD: Self = Self::new(reading::GOOD, None);
 
-    pub const fn new(reading: TickClassification, error_line: Option<String>) -> Self {
-        Self { reading, error_line, login_fault: None, has_crashed_at_start: false, usage: None }
+    pub const fn new(classification: TickClassification, error_line: Option<String>) -> Self {
+        Self { classification, error_line, login_fault: None, has_crashed_at_start: false, usage: None }
     }
 }
 
+/// Classifies the finished ticks of one persona's command as good, BROKEN or ENVIRONMENT.
 #[derive(Clone, Copy, Debug)]
 pub struct Classifier<'a> {
     adapter: Option<&'static CliAdapter>,
@@ -74,7 +76,7 @@ pub struct Classifier<'a> {
 pub fn classify(tick: FinishedRun<'_>, patterns: &[FaultPattern], now: &Zoned) -> TickClassification {
     Classifier { adapter: None, runs_cli: false, expects_json: false, patterns }
         .classify_plain_command(tick, now)
-        .reading
+        .classification
 }
 
 impl<'a> Classifier<'a> {
@@ -100,7 +102,7 @@ impl<'a> Classifier<'a> {
 
     /// Classifies a tick. `now` is the tick's end; its time zone is used to parse quota reset times.
     pub fn classify(&self, capture: &OutputCapture, ended: ProcessEnd, duration: Duration, now: &Zoned) -> TickReport {
-        let tick = capture.outcome(ended, duration);
+        let tick = capture.to_finished_run(ended, duration);
         let succeeded = matches!(capture.last_event, Some(CliEvent::Succeeded))
             || (ended == ProcessEnd::Exited(0) && capture.is_cancelled_after_answer());
         // A script may still fail after its CLI has succeeded.
@@ -110,22 +112,22 @@ impl<'a> Classifier<'a> {
         let mut report = match (self.adapter, ended) {
             (_, ProcessEnd::NotStarted) => self.classify_plain_command(tick, now),
             (Some(adapter), _) if claims_success => self.classify_claimed_success(adapter, capture, tick, now),
-            (Some(adapter), _) if self.runs_cli || is_cli_output(adapter, capture) => {
+            (Some(adapter), _) if self.runs_cli || is_output_from_cli(adapter, capture) => {
                 self.classify_known_cli(adapter, capture, tick, now)
             }
             _ => self.classify_plain_command(tick, now),
         };
 
-        if report.reading.reason == Reason::Quota {
+        if report.classification.reason == Reason::Quota {
             let reported =
-                capture.quota_reset.and_then(|at| resume::validate_resume_time(i64::try_from(at).ok()?, now));
-            report.reading.resume_at = reported.or(report.reading.resume_at);
+                capture.quota_reset_at.and_then(|at| resume::validate_resume_time(i64::try_from(at).ok()?, now));
+            report.classification.resume_at = reported.or(report.classification.resume_at);
         }
-        if report.reading.reason == Reason::Auth {
+        if report.classification.reason == Reason::Auth {
             report.login_fault = report.error_line.as_deref().and_then(remedy::find_login_fault);
             report.error_line = report.login_fault.map(remedy::explain_login_fault).or(report.error_line);
         }
-        TickReport { usage: capture.meter.usage(), ..report }
+        TickReport { usage: capture.usage_meter.usage(), ..report }
     }
 
     /// The last line on stderr, which may explain a tick that went silent without an error. It is untrusted text.
@@ -158,12 +160,12 @@ impl<'a> Classifier<'a> {
         tick: FinishedRun<'_>,
         now: &Zoned,
     ) -> TickReport {
-        let Some(shortfall) = adapter.format.and_then(|format| capture.work.shortfall(format)) else {
+        let Some(shortfall) = adapter.format.and_then(|format| capture.work.find_shortfall(format)) else {
             // Some CLIs report success even when an API error cut the answer short. For those, look for the error on
             // stderr.
             if adapter.hides_api_errors
                 && tick.stderr.total() > 0
-                && let Some(error) = error_despite_answer(adapter, tick)
+                && let Some(error) = find_error_despite_answer(adapter, tick)
                 && let Some(report) = external_cause_report(adapter, &error, now)
             {
                 return report;
@@ -180,8 +182,11 @@ impl<'a> Classifier<'a> {
         let notice = match shortfall {
             WorkShortfall::ToolsNotStarted(_) => {
                 // bubblewrap reports ENOSPC when it may create no namespace.
-                let lacking = cause::exhausted_resource(&line).filter(|_| !line.text.contains("namespace"));
-                return TickReport { reading: lacking.map_or(report.reading, reading::environment), ..report };
+                let shortage = cause::exhausted_resource(&line).filter(|_| !line.text.contains("namespace"));
+                return TickReport {
+                    classification: shortage.map_or(report.classification, reading::environment),
+                    ..report
+                };
             }
             WorkShortfall::Denied(_) => return report,
             WorkShortfall::ModelNotRun(notice) if !notice.is_empty() => Some(CliError::from_api(notice)),
@@ -191,11 +196,12 @@ impl<'a> Classifier<'a> {
             | WorkShortfall::Interrupted => None,
         };
 
-        let rejected = capture.quota_reset.map(|_| CliError::new("usage limit reached"));
-        let errors = rejected.into_iter().chain(notice).chain(other_errors(adapter, capture, tick, true));
+        let quota_error = capture.quota_reset_at.map(|_| CliError::new("usage limit reached"));
+        let include_logs = true;
+        let errors = quota_error.into_iter().chain(notice).chain(other_errors(adapter, capture, tick, include_logs));
         let reports = errors.filter_map(|error| external_cause_report(adapter, &error, now));
         // Take the first report, but prefer any other cause to `Setup`, which is the least specific.
-        reports.min_by_key(|report| report.reading.reason == Reason::Setup).unwrap_or(report)
+        reports.min_by_key(|report| report.classification.reason == Reason::Setup).unwrap_or(report)
     }
 
     /// Classifies a run of a known CLI that reported no success, by steps 2 to 5 of the module's list.
@@ -208,13 +214,14 @@ impl<'a> Classifier<'a> {
     ) -> TickReport {
         let event = capture.last_event.as_ref();
         let lacks_json = self.expects_json && event.is_none();
-        let mut error = if lacks_json { error_before_events(adapter, tick) } else { final_error(adapter, event, tick) };
+        let mut error =
+            if lacks_json { find_error_without_events(adapter, tick) } else { find_final_error(adapter, event, tick) };
         if adapter.exits_with_http_status
             && let Some(error) = &mut error
             && let ProcessEnd::Exited(code @ 144..=248) = tick.ended
         {
             // The exit code is an HTTP status from 400 to 504, modulo 256.
-            error.status = error.status.or(Some(u64::from(code.unsigned_abs()) + 256));
+            error.http_status = error.http_status.or(Some(u64::from(code.unsigned_abs()) + 256));
         }
 
         if let Some(report) = self.match_operator_patterns(event, error.as_ref(), tick, now) {
@@ -239,7 +246,7 @@ impl<'a> Classifier<'a> {
 
         if tick.ended == ProcessEnd::TimedOut
             && capture.work.model_events == 0
-            && let Some(prompt) = error_text::login_prompt(adapter, tick)
+            && let Some(prompt) = error_text::find_login_prompt(adapter, tick)
         {
             return TickReport::new(reading::environment(Reason::Auth), Some(prompt));
         }
@@ -251,8 +258,8 @@ impl<'a> Classifier<'a> {
         // a timeout, ignore it, because it is usually a start-up notice. After a crash, keep it as a possible
         // explanation.
         let has_crashed = hangs_after_crash || !matches!(tick.ended, ProcessEnd::Exited(0) | ProcessEnd::TimedOut);
-        let error = error.filter(|error| !error.unmarked || has_crashed);
-        let reading = match (tick.ended, event) {
+        let error = error.filter(|error| !error.is_unmarked || has_crashed);
+        let classification = match (tick.ended, event) {
             (ProcessEnd::Exited(0), _) if error.is_none() && lacks_json => {
                 return classify_missing_events(adapter, tick);
             }
@@ -260,18 +267,21 @@ impl<'a> Classifier<'a> {
                 return self.classify_claimed_success(adapter, capture, tick, now);
             }
             (ProcessEnd::Exited(0), _) if error.is_none() => return classify_clean_exit(adapter, event, tick),
-            (ProcessEnd::TimedOut, Some(CliEvent::Progress)) if capture.was_working(tick.duration) => {
+            (ProcessEnd::TimedOut, Some(CliEvent::Progress)) if capture.was_working_at_end(tick.duration) => {
                 let line = "the tick was still working when it was killed".to_owned();
                 return TickReport::new(reading::environment(Reason::TickTimeout), Some(line));
             }
             (ProcessEnd::TimedOut, Some(CliEvent::Failed(_))) => reading::broken(Reason::TickFailed),
-            _ if hangs_after_crash => reading::broken(Reason::TickFailed),
+            (ProcessEnd::TimedOut, _) if hangs_after_crash => reading::broken(Reason::TickFailed),
             (ended, _) => classify_unexplained_end(ended),
         };
 
         let has_crashed_at_start =
             has_thrown && self.expects_json && !capture.has_event() && matches!(tick.ended, ProcessEnd::Exited(_));
-        TickReport { has_crashed_at_start, ..TickReport::new(reading, error.and_then(|error| error.summary_line())) }
+        TickReport {
+            has_crashed_at_start,
+            ..TickReport::new(classification, error.and_then(|error| error.summary_line()))
+        }
     }
 
     /// Classifies the tick with the regular expressions that the operator configured for the persona. If the CLI prints
@@ -291,7 +301,7 @@ impl<'a> Classifier<'a> {
         }
 
         // After exit 0, only some patterns apply. A CLI that has printed an error is treated as having failed.
-        if tick.ended == ProcessEnd::Exited(0) && error.is_some_and(|error| !error.unmarked) {
+        if tick.ended == ProcessEnd::Exited(0) && error.is_some_and(|error| !error.is_unmarked) {
             tick.ended = ProcessEnd::Exited(1);
         }
         match_patterns(configured_patterns(self.patterns), tick, &stdout, now)
@@ -299,7 +309,7 @@ impl<'a> Classifier<'a> {
 }
 
 /// Whether a script's output comes from its vendor's CLI, and so should be classified by that CLI's rules.
-fn is_cli_output(adapter: &CliAdapter, capture: &OutputCapture) -> bool {
+fn is_output_from_cli(adapter: &CliAdapter, capture: &OutputCapture) -> bool {
     match capture.last_event {
         // The CLI succeeded, so any failure is the script's.
         Some(CliEvent::Succeeded) => false,
@@ -315,10 +325,10 @@ fn is_cli_output(adapter: &CliAdapter, capture: &OutputCapture) -> bool {
 }
 
 /// The error that ended the run, or that the CLI was retrying when it was stopped.
-fn final_error(adapter: &CliAdapter, event: Option<&CliEvent>, tick: FinishedRun<'_>) -> Option<CliError> {
+fn find_final_error(adapter: &CliAdapter, event: Option<&CliEvent>, tick: FinishedRun<'_>) -> Option<CliError> {
     let stderr = || error_text::find_on_stderr(adapter, tick);
-    let marked_stderr = || stderr().filter(|error| !error.unmarked);
-    let despite_answer = || error_despite_answer(adapter, tick);
+    let marked_stderr = || stderr().filter(|error| !error.is_unmarked);
+    let despite_answer = || find_error_despite_answer(adapter, tick);
     match event {
         Some(CliEvent::Failed(error)) => Some(error.clone()),
         Some(CliEvent::Error(error)) => marked_stderr().or_else(|| Some(error.clone())),
@@ -338,7 +348,7 @@ fn final_error(adapter: &CliAdapter, event: Option<&CliEvent>, tick: FinishedRun
 }
 
 /// An error on stderr that fails a run even if it printed an answer.
-fn error_despite_answer(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
+fn find_error_despite_answer(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
     error_text::find_on_stderr(adapter, tick).filter(|error| adapter.error_output.is_match(&error.text))
 }
 
@@ -359,8 +369,9 @@ fn most_specific_error(
     }
 
     let others = other_errors(adapter, capture, tick, is_refusal).into_iter();
-    let named = others.filter_map(|other| Some((cause::recognised_cause(adapter, &other)?, other)));
-    named.min_by_key(|(reason, _)| *reason == Reason::Setup).map_or(error, |(_, other)| other)
+    let with_cause = others.filter_map(|other| Some((cause::recognised_cause(adapter, &other)?, other)));
+    // Take the first, but prefer any other cause to `Setup`, which is the least specific.
+    with_cause.min_by_key(|(reason, _)| *reason == Reason::Setup).map_or(error, |(_, other)| other)
 }
 
 /// Error messages, other than the CLI's final result, that may explain a failure. The most reliable comes first.
@@ -374,10 +385,10 @@ fn other_errors(
     include_logs: bool,
 ) -> Vec<CliError> {
     let mut errors = Vec::from_iter(capture.pending_error.clone());
-    errors.extend(error_text::find_on_stderr(adapter, tick).filter(|error| !error.unmarked));
+    errors.extend(error_text::find_on_stderr(adapter, tick).filter(|error| !error.is_unmarked));
 
     if include_logs && !error_text::has_transcript(adapter, tick.stderr) {
-        let mut lines = error_text::request_lines(tick.stderr).into_iter();
+        let mut lines = error_text::lines_about_model_requests(tick.stderr).into_iter();
         errors.extend(lines.find(|line| cause::recognised_cause(adapter, line).is_some_and(cause::is_account_problem)));
     }
     errors
@@ -403,14 +414,17 @@ fn external_cause_report(adapter: &CliAdapter, error: &CliError, now: &Zoned) ->
 /// Builds an ENVIRONMENT report with this `reason`, and with the time to resume work if `error` names one.
 fn environment_report(adapter: &CliAdapter, reason: Reason, error: &CliError, now: &Zoned) -> TickReport {
     let resume_at = error.text.lines().find_map(|line| resume::parse_resume_time(line, now));
-    TickReport::new(TickClassification { resume_at, ..reading::environment(reason) }, explaining_line(adapter, error))
+    TickReport::new(
+        TickClassification { resume_at, ..reading::environment(reason) },
+        error_line_for_operator(adapter, error),
+    )
 }
 
 /// The fallback report for a run that did no work, used when no error message explains why.
 fn shortfall_report(adapter: &CliAdapter, shortfall: &WorkShortfall<'_>) -> TickReport {
     let hollow = reading::broken(Reason::TickHollow);
     let setup = reading::environment(Reason::Setup);
-    let (reading, line) = match shortfall {
+    let (classification, line) = match shortfall {
         WorkShortfall::NoOutput if adapter.hides_api_errors => return vendor_silent_report(adapter),
         WorkShortfall::NoOutput => (hollow, "ended without an error, but with no answer and no tool call".to_owned()),
         WorkShortfall::ModelNotRun(_) => (hollow, "reported success, but the model never ran".to_owned()),
@@ -428,16 +442,22 @@ fn shortfall_report(adapter: &CliAdapter, shortfall: &WorkShortfall<'_>) -> Tick
             ),
         ),
     };
-    TickReport::new(reading, Some(line))
+    TickReport::new(classification, Some(line))
 }
 
 /// Finds the error of a CLI that was asked for JSON events and printed none. Both stdout and stderr are searched,
 /// because neither holds a model's answer.
-fn error_before_events(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
-    let errors =
-        [final_error(adapter, None, tick), error_text::find_on_stderr(adapter, tick), error_text::find_on_stdout(tick)];
+fn find_error_without_events(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
+    let errors = [
+        find_final_error(adapter, None, tick),
+        error_text::find_on_stderr(adapter, tick),
+        error_text::find_on_stdout(tick),
+    ];
     // Prefer a marked error, and then one with an external cause.
-    errors.into_iter().flatten().min_by_key(|error| (error.unmarked, cause::external_cause(adapter, error).is_none()))
+    errors
+        .into_iter()
+        .flatten()
+        .min_by_key(|error| (error.is_unmarked, cause::external_cause(adapter, error).is_none()))
 }
 
 /// Classifies a tick whose CLI was asked for JSON events, but exited 0 without printing an event or an error.
@@ -457,9 +477,9 @@ fn classify_missing_events(adapter: &CliAdapter, tick: FinishedRun<'_>) -> TickR
 }
 
 /// Picks the line to show the operator for an error caused outside the CLI, such as an exhausted quota.
-fn explaining_line(adapter: &CliAdapter, error: &CliError) -> Option<String> {
+fn error_line_for_operator(adapter: &CliAdapter, error: &CliError) -> Option<String> {
     // An unmarked error is only the CLI's last output, so look for the line in it that names the cause.
-    if error.unmarked {
+    if error.is_unmarked {
         let mut lines = error.text.lines().map(CliError::new);
         if let Some(line) = lines.find(|line| cause::external_cause(adapter, line).is_some()) {
             return line.summary_line();
@@ -488,8 +508,9 @@ fn classify_clean_exit(adapter: &CliAdapter, event: Option<&CliEvent>, tick: Fin
 /// Looks for an error from the CLI's sandbox in the conversation that the CLI printed to stderr. `None` if any command
 /// in it succeeded, or if it was truncated and so might hide a success.
 fn sandbox_error_in_transcript(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<String> {
-    let is_whole = adapter.layout == ErrorLayout::Transcript && tick.stderr.total() <= StreamTail::KEPT as u64;
-    if !is_whole {
+    let has_whole_transcript =
+        adapter.error_layout == ErrorLayout::Transcript && tick.stderr.total() <= StreamTail::KEPT as u64;
+    if !has_whole_transcript {
         return None;
     }
 
@@ -500,11 +521,13 @@ fn sandbox_error_in_transcript(adapter: &CliAdapter, tick: FinishedRun<'_>) -> O
     work::quoted_sandbox_error(&transcript).map(str::to_owned)
 }
 
+/// The ENVIRONMENT report for a run without any result, if its CLI is known to hide API errors.
 fn vendor_silent_report(adapter: &CliAdapter) -> TickReport {
     let hint = format!("{} printed no result; check its own log for a quota or login error", adapter.program);
     TickReport::new(reading::environment(Reason::VendorSilent), Some(hint))
 }
 
+/// The BROKEN report for a command that exited 0 without printing a result.
 fn hollow_report() -> TickReport {
     TickReport::new(reading::broken(Reason::TickHollow), Some("exited with status 0 but printed no result".to_owned()))
 }
@@ -549,8 +572,8 @@ fn match_patterns<'a>(
             let mut nearby =
                 lines[at..].iter().take(NEARBY_LINES + 1).chain(lines[..at].iter().rev().take(NEARBY_LINES));
             let resume_at = nearby.find_map(|line| resume::parse_resume_time(line, now));
-            let reading = TickClassification { resume_at, ..reading::environment(pattern.reason) };
-            return Some(TickReport::new(reading, Some(lines[at].clone())));
+            let classification = TickClassification { resume_at, ..reading::environment(pattern.reason) };
+            return Some(TickReport::new(classification, Some(lines[at].clone())));
         }
     }
     None

@@ -9,7 +9,7 @@ use zeta_bft_published::wrapper_notes::SpentLimit;
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Days since 1970, in UTC.
-pub fn today() -> u64 {
+pub fn today_utc() -> u64 {
     clock::unix_ms() / DAY_MS
 }
 
@@ -27,10 +27,12 @@ pub struct DayCount {
 }
 
 impl DayCount {
+    /// The usage on `day`. It is zero for any day but the one that is being counted.
     pub fn used_on(self, day: u64) -> UsageCounts {
         if self.day == day { self.used } else { UsageCounts::default() }
     }
 
+    /// Adds `more` to the usage on `day`. The count of any other day is dropped.
     pub fn add(&mut self, day: u64, more: UsageCounts) {
         *self = Self { day, used: self.used_on(day).plus(more) };
     }
@@ -66,28 +68,29 @@ impl UsageCounts {
         }
     }
 
-    /// Whether any count has reached 1/`parts` of its daily limit.
-    pub fn reaches_any_limit(self, limits: DailyLimits, parts: u32) -> bool {
-        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)
-            || self.reached_spending_limit(limits, parts).is_some()
+    /// Whether any count has reached its daily limit divided by `divisor`.
+    pub fn reaches_any_limit(self, limits: DailyLimits, divisor: u32) -> bool {
+        limits.ticks.is_some_and(|limit| self.ticks >= limit / divisor)
+            || self.reached_spending_limit(limits, divisor).is_some()
     }
 
-    /// The cost limit, or else the token limit, if the count has reached 1/`parts` of it.
-    pub fn reached_spending_limit(self, limits: DailyLimits, parts: u32) -> Option<SpentLimit> {
+    /// The daily limit that these counts have reached, with each limit divided by `divisor`. The cost is checked first,
+    /// and then the tokens.
+    pub fn reached_spending_limit(self, limits: DailyLimits, divisor: u32) -> Option<SpentLimit> {
         if let Some(limit) = limits.cost_usd
-            && self.cost_left(limits, parts) == Some(0)
+            && self.cost_left_micros(limits, divisor) == Some(0)
         {
             return Some(SpentLimit::Cost { micros: self.cost_micros, limit: usd_to_micros(limit) });
         }
 
         let limit = limits.tokens?;
-        let share = (limit / u64::from(parts)).max(1);
+        let share = (limit / u64::from(divisor)).max(1);
         (self.tokens >= share).then_some(SpentLimit::Tokens { used: self.tokens, limit })
     }
 
-    /// The millionths of a dollar that are left of 1/`parts` of the cost limit. `None` without such a limit.
-    pub fn cost_left(self, limits: DailyLimits, parts: u32) -> Option<u64> {
-        let share = usd_to_micros(limits.cost_usd? / f64::from(parts)).max(1);
+    /// The millionths of a dollar that are left of the cost limit divided by `divisor`. `None` without such a limit.
+    pub fn cost_left_micros(self, limits: DailyLimits, divisor: u32) -> Option<u64> {
+        let share = usd_to_micros(limits.cost_usd? / f64::from(divisor)).max(1);
         Some(share.saturating_sub(self.cost_micros))
     }
 }

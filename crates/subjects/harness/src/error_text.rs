@@ -40,13 +40,13 @@ pub(super) struct CliError {
     /// The error message, which may span several lines.
     pub text: String,
     /// The HTTP status from a structured field.
-    pub status: Option<u64>,
+    pub http_status: Option<u64>,
     /// The cause indicated by the error type in the CLI's JSON output, if any.
-    pub kind: Option<Reason>,
+    pub reason_from_type: Option<Reason>,
     /// Whether the CLI reported the error as a failed API request.
-    pub from_api: bool,
+    pub is_from_api: bool,
     /// True if no line was marked as an error, so that `text` is just the last lines printed.
-    pub unmarked: bool,
+    pub is_unmarked: bool,
 }
 
 impl CliError {
@@ -55,22 +55,23 @@ impl CliError {
     }
 
     pub fn from_api(text: &str) -> Self {
-        Self { from_api: true, ..Self::new(text) }
+        Self { is_from_api: true, ..Self::new(text) }
     }
 
     /// Copies missing details from the preceding event if it describes the same error.
-    pub fn complete_from(&mut self, earlier: &Self) {
+    pub fn fill_missing_details_from(&mut self, earlier: &Self) {
         if self.text.is_empty() || self.text == earlier.text {
             self.text.clone_from(&earlier.text);
-            self.kind = self.kind.or(earlier.kind);
-            self.from_api |= earlier.from_api;
+            self.reason_from_type = self.reason_from_type.or(earlier.reason_from_type);
+            self.is_from_api |= earlier.is_from_api;
         }
     }
 
-    /// The line to show to the operator.
+    /// The line to show to the operator: the error's first line, or the last one if no line was marked as an error. A
+    /// heading that ends with `:` is joined with the next line, and a fragment of JSON is replaced by its `message`.
     pub fn summary_line(&self) -> Option<String> {
         let mut lines = self.text.lines().map(str::trim);
-        let mut line = if self.unmarked { lines.next_back()? } else { lines.next()? };
+        let mut line = if self.is_unmarked { lines.next_back()? } else { lines.next()? };
 
         // Skip the long path of the report file, which Gemini prints before the error message.
         if let Some((_, rest)) = line.split_once("Full report available at: ")
@@ -85,7 +86,7 @@ impl CliError {
         }
 
         Some(match lines.next() {
-            Some(detail) if line.ends_with(':') && !self.unmarked => format!("{line} {detail}"),
+            Some(detail) if line.ends_with(':') && !self.is_unmarked => format!("{line} {detail}"),
             _ => line.to_owned(),
         })
     }
@@ -101,16 +102,16 @@ pub(super) fn find_in_answer(adapter: &CliAdapter, answer: &str) -> Option<CliEr
 /// Reads stdout as the error message, if this CLI prints errors on stdout and has exited with a failure.
 pub(super) fn find_instead_of_answer(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
     let lines = tick.stdout.lines();
-    let applies = adapter.layout == ErrorLayout::ReplacesAnswer
+    let is_stdout_an_error = adapter.error_layout == ErrorLayout::ReplacesAnswer
         && matches!(tick.ended, ProcessEnd::Exited(1..))
         && (1..=MAX_STDOUT_ERROR_LINES).contains(&lines.len());
-    if !applies {
+    if !is_stdout_an_error {
         return None;
     }
 
     let text = lines.join("\n");
     // Claude Code prints API errors as "problem · remedy", so that separator marks the error as coming from the API.
-    Some(CliError { from_api: text.contains(" · "), ..CliError::new(&text) })
+    Some(CliError { is_from_api: text.contains(" · "), ..CliError::new(&text) })
 }
 
 /// The last error on stdout. Call this only if stdout cannot hold a model's answer.
@@ -130,7 +131,7 @@ pub(super) fn has_json(stream: &StreamTail) -> bool {
 
 /// Whether stderr holds a transcript of the conversation with the model.
 pub(super) fn has_transcript(adapter: &CliAdapter, stderr: &StreamTail) -> bool {
-    adapter.layout == ErrorLayout::Transcript && stderr.text().lines().any(is_speaker_heading)
+    adapter.error_layout == ErrorLayout::Transcript && stderr.text().lines().any(is_speaker_heading)
 }
 
 /// Whether `line` is a heading with which a transcript begins a turn.
@@ -142,15 +143,17 @@ fn is_speaker_heading(line: &str) -> bool {
 pub(super) fn find_on_stderr(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
     let text = tick.stderr.text();
     let lines = significant_lines(&text);
-    let speaker_cut_off = adapter.layout == ErrorLayout::Transcript && tick.stderr.total() > StreamTail::KEPT as u64;
-    let error = if speaker_cut_off || has_transcript(adapter, tick.stderr) {
+    let may_be_truncated_transcript =
+        adapter.error_layout == ErrorLayout::Transcript && tick.stderr.total() > StreamTail::KEPT as u64;
+    let error = if may_be_truncated_transcript || has_transcript(adapter, tick.stderr) {
+        // In a transcript, only a line of the last turn that is marked as an error counts.
         let last_turn = lines.rsplit(|line| is_speaker_heading(line)).next()?;
-        let error = last_error(last_turn, |line| TRANSCRIPT_ERROR_START.is_match(line)).filter(|e| !e.unmarked)?;
-        CliError { from_api: tick.ended != ProcessEnd::TimedOut, ..error }
+        let error = last_error(last_turn, |line| TRANSCRIPT_ERROR_START.is_match(line)).filter(|e| !e.is_unmarked)?;
+        CliError { is_from_api: tick.ended != ProcessEnd::TimedOut, ..error }
     } else {
         let error = last_error(&lines, |line| ERROR_START.is_match(line) || adapter.error_output.is_match(line))?;
         let from_api = adapter.error_output.is_match(&error.text) || is_thrown_by_api_client(&text, &error);
-        CliError { from_api, ..error }
+        CliError { is_from_api: from_api, ..error }
     };
 
     if tick.ended == ProcessEnd::TimedOut || !RETRY.is_match(&error.text) {
@@ -176,7 +179,7 @@ fn is_thrown_by_api_client(stderr: &str, error: &CliError) -> bool {
 
 /// The lines of stderr, last first, except those about tools, add-ons or telemetry. What remains may concern a request
 /// to the model, and includes warnings, logs and retry notices.
-pub(super) fn request_lines(stderr: &StreamTail) -> Vec<CliError> {
+pub(super) fn lines_about_model_requests(stderr: &StreamTail) -> Vec<CliError> {
     stderr.text().lines().rev().filter(|line| !SIDE_REQUEST.is_match(line)).map(CliError::new).collect()
 }
 
@@ -186,17 +189,18 @@ pub(super) fn is_retry_notice(line: &str) -> bool {
     line.contains("etrying") && RETRY.is_match(line) && !SIDE_REQUEST.is_match(line)
 }
 
-/// The most informative line of any failed program's output. It is untrusted text.
+/// The most informative line of any failed program's output. A line that is marked as an error is preferred, and then
+/// stderr to stdout. It is untrusted text.
 pub fn error_line(run: FinishedRun<'_>) -> Option<String> {
     [run.stderr, run.stdout]
         .into_iter()
         .filter_map(|stream| last_error(&significant_lines(&stream.text()), |line| ERROR_START.is_match(line)))
-        .min_by_key(|error| error.unmarked)?
+        .min_by_key(|error| error.is_unmarked)?
         .summary_line()
 }
 
 /// The line with which the CLI asked for a login, if that is among the last things that it printed.
-pub(super) fn login_prompt(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<String> {
+pub(super) fn find_login_prompt(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<String> {
     if has_transcript(adapter, tick.stderr) {
         return None;
     }
@@ -207,7 +211,7 @@ pub(super) fn login_prompt(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Optio
 
 /// The lines that the CLI itself wrote to stderr. A transcript has none, because it also holds the output of tools.
 pub(super) fn own_stderr_lines(adapter: &CliAdapter, stderr: &StreamTail) -> Vec<String> {
-    let may_be_cut_off = adapter.layout == ErrorLayout::Transcript && stderr.total() > StreamTail::KEPT as u64;
+    let may_be_cut_off = adapter.error_layout == ErrorLayout::Transcript && stderr.total() > StreamTail::KEPT as u64;
     if may_be_cut_off || has_transcript(adapter, stderr) { Vec::new() } else { stderr.lines() }
 }
 
@@ -234,5 +238,5 @@ fn last_error(lines: &[&str], is_start: impl Fn(&str) -> bool) -> Option<CliErro
     if lines.is_empty() {
         return None;
     }
-    Some(CliError { unmarked: start.is_none(), ..CliError::new(&lines.join("\n")) })
+    Some(CliError { is_unmarked: start.is_none(), ..CliError::new(&lines.join("\n")) })
 }

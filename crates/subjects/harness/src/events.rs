@@ -24,7 +24,7 @@ pub(super) enum CliEvent {
     /// The tokens of one request.
     RequestUsage,
     /// An estimate of the tokens that the model is spending on thoughts.
-    Thoughts,
+    ThinkingTokens,
 }
 
 impl CliEvent {
@@ -42,8 +42,8 @@ impl CliEvent {
 
 fn parse_claude_event(adapter: &CliAdapter, event: &Value) -> Option<CliEvent> {
     let api_error = |message: &str| CliError {
-        status: event["error_status"].as_u64(),
-        kind: claude_error_reason(json_text(&event["error"])),
+        http_status: event["error_status"].as_u64(),
+        reason_from_type: claude_error_reason(json_text(&event["error"])),
         ..CliError::from_api(message)
     };
 
@@ -51,7 +51,7 @@ fn parse_claude_event(adapter: &CliAdapter, event: &Value) -> Option<CliEvent> {
         ("system", "init") => CliEvent::Started,
         ("system", "task_started") => CliEvent::BackgroundTaskStarted,
         ("system", "task_notification") => CliEvent::BackgroundTaskEnded,
-        ("system", "thinking_tokens") => CliEvent::Thoughts,
+        ("system", "thinking_tokens") => CliEvent::ThinkingTokens,
         ("system", "api_retry") => CliEvent::Retry(api_error(&match event["error_status"].as_u64() {
             Some(status) => format!("retrying after HTTP {status} ({})", json_text(&event["error"])),
             None => "retrying after a connection error".to_owned(),
@@ -70,27 +70,29 @@ fn parse_claude_event(adapter: &CliAdapter, event: &Value) -> Option<CliEvent> {
             let fields = [&event["result"], &event["error"]["message"]].into_iter().chain(last_error);
             let message = fields.map(json_text).find(|message| !message.is_empty()).unwrap_or(subtype);
             CliEvent::Failed(CliError {
-                status: event["api_error_status"].as_u64(),
-                kind: subtype.starts_with("error_max_").then_some(Reason::Setup),
+                http_status: event["api_error_status"].as_u64(),
+                reason_from_type: subtype.starts_with("error_max_").then_some(Reason::Setup),
                 // A failed result with the subtype "success" means that the CLI worked, but the last message was an API
                 // error.
-                from_api: subtype == "success",
+                is_from_api: subtype == "success",
                 ..CliError::new(message)
             })
         }
         ("result", "success") => {
             let model_answered = event["usage"]["output_tokens"].as_u64().is_some_and(|tokens| tokens > 0);
-            if model_answered && adapter.layout != ErrorLayout::EndsAnswer {
+            if model_answered && adapter.error_layout != ErrorLayout::EndsAnswer {
                 return Some(CliEvent::Succeeded);
             }
+            // The text of a successful result may still be an API error.
             find_in_answer(adapter, json_text(&event["result"])).map_or(CliEvent::Succeeded, CliEvent::Failed)
         }
         _ => return None,
     })
 }
 
-fn claude_error_reason(name: &str) -> Option<Reason> {
-    match name {
+/// The cause that an error type in Claude Code's JSON output stands for.
+fn claude_error_reason(error_type: &str) -> Option<Reason> {
+    match error_type {
         "authentication_failed" | "oauth_org_not_allowed" | "cloud_credential_error" => Some(Reason::Auth),
         "account_on_hold" | "verification_required" => Some(Reason::Auth),
         "billing_error" | "rate_limit" => Some(Reason::Quota),
@@ -121,7 +123,7 @@ fn parse_gemini_event(event: &Value) -> Option<CliEvent> {
             "" | "Error" | "unknown" => json_text(&error["message"]).to_owned(),
             name => format!("{name}: {}", json_text(&error["message"])),
         };
-        CliEvent::Failed(CliError { status: error["code"].as_u64(), ..CliError::new(&message) })
+        CliEvent::Failed(CliError { http_status: error["code"].as_u64(), ..CliError::new(&message) })
     };
     Some(match json_text(&event["type"]) {
         "init" => CliEvent::Started,
@@ -136,6 +138,7 @@ fn parse_gemini_event(event: &Value) -> Option<CliEvent> {
         }
         "result" if event["status"] == "success" => CliEvent::Succeeded,
         "result" if event["status"] == "error" => failed(),
+        // With `--output-format json`, the CLI prints one object without a `type`.
         "" if error["type"].is_string() && error["message"].is_string() => failed(),
         "" if event["response"].is_string() && event.get("stats").is_some() => {
             if json_text(&event["response"]).trim().is_empty()
@@ -165,7 +168,7 @@ fn gemini_stop_error(message: &str) -> Option<CliError> {
         ("Agent execution blocked", Reason::Setup),
     ];
     let (_, reason) = STOPS.iter().find(|(start, _)| message.starts_with(start))?;
-    Some(CliError { kind: Some(*reason), ..CliError::new(message) })
+    Some(CliError { reason_from_type: Some(*reason), ..CliError::new(message) })
 }
 
 fn parse_grok_event(event: &Value) -> Option<CliEvent> {
@@ -174,6 +177,7 @@ fn parse_grok_event(event: &Value) -> Option<CliEvent> {
         "error" => CliEvent::Failed(CliError::from_api(event["message"].as_str()?)),
         "usage" => CliEvent::RequestUsage,
         "end" => CliEvent::Succeeded,
+        // With `--output-format json`, the CLI prints only its result, without a `type`.
         "" if event["text"].is_string() && (event["stopReason"].is_string() || event["usage"].is_object()) => {
             CliEvent::Succeeded
         }

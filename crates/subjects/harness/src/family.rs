@@ -23,9 +23,9 @@ const FAMILIES: &[(&str, &[&str])] = &[
 
 /// The vendor of a model, from a name such as `claude-sonnet-4.5` or `Gemini 3.5 Flash (High)`.
 pub fn model_vendor(model: &str) -> Option<&'static str> {
-    let is_in_model =
+    let is_word_of_model_name =
         |name: &&str| model.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case(name));
-    FAMILIES.iter().find(|(_, names)| names.iter().any(is_in_model)).map(|(vendor, _)| *vendor)
+    FAMILIES.iter().find(|(_, names)| names.iter().any(is_word_of_model_name)).map(|(vendor, _)| *vendor)
 }
 
 /// The model that a CLI's command line selects.

@@ -18,7 +18,7 @@ use zeta_bft_settings::toml_source::MaybeSpanned;
 /// `member`, which has its own wrapper and agent.
 macro_rules! persona_keys {
     (@needs_member any, $table:ident, $key:ident) => { false };
-    (@needs_member member, $table:ident, $key:ident) => { $table.any(|persona| persona.$key.is_some()) };
+    (@needs_member member, $table:ident, $key:ident) => { $table.any_file(|persona| persona.$key.is_some()) };
     ($($(#[$attribute:meta])* $key:ident: $type:ty => $scope:ident,)*) => {
         /// `[personas.NAME]`, as written in one file.
         #[derive(Debug, Deserialize)]

@@ -32,8 +32,11 @@ pub(super) struct JsonStream {
 impl JsonStream {
     /// Consumes one byte. Returns an item if this byte completes one.
     pub fn push(&mut self, byte: u8) -> Option<StreamItem> {
-        let line_start = !std::mem::replace(&mut self.mid_line, byte != b'\n');
-        self.skip_line &= !line_start;
+        let line_start = !self.mid_line;
+        self.mid_line = byte != b'\n';
+        if line_start {
+            self.skip_line = false;
+        }
         if self.skip_line {
             return None;
         }
@@ -47,11 +50,11 @@ impl JsonStream {
         if let Some(object) = &mut self.object {
             object.push(byte);
             if object.depth == 0 {
-                let parsed = serde_json::from_str(&String::from_utf8_lossy(&object.kept));
+                let parsed = serde_json::from_str(&String::from_utf8_lossy(&object.kept_bytes));
                 self.object = None;
                 return Some(parsed.map_or(StreamItem::Text, StreamItem::Object));
             }
-            if object.kept.len() > MAX_OBJECT {
+            if object.kept_bytes.len() > MAX_OBJECT {
                 return Some(self.skip_rest_of_line());
             }
             return None;
@@ -67,6 +70,7 @@ impl JsonStream {
         None
     }
 
+    /// Gives up on the current line, which is reported as text. Parsing resumes on the next line.
     fn skip_rest_of_line(&mut self) -> StreamItem {
         self.object = None;
         self.in_array = false;
@@ -77,10 +81,10 @@ impl JsonStream {
 
 #[derive(Debug, Default)]
 struct PartialObject {
-    kept: Vec<u8>,
+    kept_bytes: Vec<u8>,
     depth: usize,
-    string: Option<PartialString>,
-    /// The offset in `kept` at which the top-level object's current member value (an array or object) starts.
+    open_string: Option<PartialString>,
+    /// The offset in `kept_bytes` at which the top-level object's current member value (an array or object) starts.
     member_start: usize,
     dropping_member: bool,
 }
@@ -88,41 +92,42 @@ struct PartialObject {
 impl PartialObject {
     /// Adds one byte of the object. A member that grows too large or too deep is replaced by `null`.
     fn push(&mut self, byte: u8) {
-        let keep = match &mut self.string {
-            Some(string) if string.escaped || byte != b'"' => string.consume(byte),
+        let should_keep = match &mut self.open_string {
+            Some(string) if string.is_after_backslash || byte != b'"' => string.consume(byte),
             Some(_) => {
-                self.string = None;
+                self.open_string = None;
                 true
             }
             None => {
-                self.track_structure(byte);
+                self.track_strings_and_nesting(byte);
                 !byte.is_ascii_whitespace()
             }
         };
 
-        let is_member_too_large = self.depth > 1 && self.kept.len() > self.member_start + MAX_MEMBER;
+        let is_member_too_large = self.depth > 1 && self.kept_bytes.len() > self.member_start + MAX_MEMBER;
         if self.dropping_member {
             self.dropping_member = self.depth > 1;
         } else if self.depth > MAX_DEPTH || is_member_too_large {
-            self.kept.truncate(self.member_start);
-            self.kept.extend(b"null");
+            self.kept_bytes.truncate(self.member_start);
+            self.kept_bytes.extend(b"null");
             self.dropping_member = true;
-        } else if keep {
+        } else if should_keep {
             // Replace line breaks with spaces, because agy 1.1.8 leaves them unescaped inside strings.
-            self.kept.push(if byte == b'\n' { b' ' } else { byte });
-            if self.string.as_ref().is_some_and(|string| string.hex_digits_left == 2) {
+            self.kept_bytes.push(if byte == b'\n' { b' ' } else { byte });
+            if self.open_string.as_ref().is_some_and(|string| string.hex_digits_left == 2) {
                 self.replace_surrogate();
             }
         }
     }
 
-    fn track_structure(&mut self, byte: u8) {
+    /// Handles a byte outside any string: notes the start of a string, and follows the depth of arrays and objects.
+    fn track_strings_and_nesting(&mut self, byte: u8) {
         match byte {
-            b'"' => self.string = Some(PartialString::default()),
+            b'"' => self.open_string = Some(PartialString::default()),
             b'{' | b'[' => {
                 self.depth = self.depth.saturating_add(1);
                 if self.depth == 2 {
-                    self.member_start = self.kept.len();
+                    self.member_start = self.kept_bytes.len();
                 }
             }
             b'}' | b']' => self.depth = self.depth.saturating_sub(1),
@@ -133,7 +138,7 @@ impl PartialObject {
     /// Rewrites a surrogate escape (`\uD8xx`-`\uDFxx`) as a private-use character (`\uE8xx`-`\uEFxx`), because
     /// JavaScript can print unpaired surrogates and `serde_json` rejects them.
     fn replace_surrogate(&mut self) {
-        if let [.., first @ (b'd' | b'D'), b'8'..=b'f'] = self.kept.as_mut_slice() {
+        if let [.., first @ (b'd' | b'D'), b'8'..=b'f'] = self.kept_bytes.as_mut_slice() {
             *first = b'e';
         }
     }
@@ -142,9 +147,9 @@ impl PartialObject {
 #[derive(Debug, Default)]
 struct PartialString {
     length: usize,
-    escaped: bool,
+    is_after_backslash: bool,
     hex_digits_left: u8,
-    cut: bool,
+    is_truncated: bool,
 }
 
 impl PartialString {
@@ -153,12 +158,13 @@ impl PartialString {
     fn consume(&mut self, byte: u8) -> bool {
         // A character of UTF-8 has up to three continuation bytes.
         let is_inside_character = byte & 0xc0 == 0x80 && self.length < MAX_STRING + 3;
-        let is_inside_escape = self.escaped || self.hex_digits_left > 0;
-        self.cut |= self.length >= MAX_STRING && !is_inside_escape && !is_inside_character;
+        let is_inside_escape = self.is_after_backslash || self.hex_digits_left > 0;
+        self.is_truncated |= self.length >= MAX_STRING && !is_inside_escape && !is_inside_character;
 
         self.length = self.length.saturating_add(1);
-        self.hex_digits_left = if self.escaped && byte == b'u' { 4 } else { self.hex_digits_left.saturating_sub(1) };
-        self.escaped = !self.escaped && byte == b'\\';
-        !self.cut
+        self.hex_digits_left =
+            if self.is_after_backslash && byte == b'u' { 4 } else { self.hex_digits_left.saturating_sub(1) };
+        self.is_after_backslash = !self.is_after_backslash && byte == b'\\';
+        !self.is_truncated
     }
 }

@@ -38,10 +38,11 @@ fn lock_path_in(line: &str) -> Option<String> {
 
     let quoted = message.split(['\'', '"', '`', '‘', '’']).skip(1).step_by(2);
     let words = message.split(' ').map(|word| word.trim_matches(['\'', '(', ')', ':', ',']).trim_end_matches('.'));
-    quoted.chain(words).find(|path| is_lock(path)).map(str::to_owned)
+    quoted.chain(words).find(|path| looks_like_lock_file(path)).map(str::to_owned)
 }
 
-fn is_lock(path: &str) -> bool {
+/// Whether `path` ends with `.lock`, `.lck` or `/lock`, and is not a list of dependencies such as `Cargo.lock`.
+fn looks_like_lock_file(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     match name.rsplit_once('.') {
         Some((stem, "lock" | "lck")) => !DEPENDENCY_LISTS.contains(&stem),

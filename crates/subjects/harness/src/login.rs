@@ -19,8 +19,9 @@ pub enum LoginStatus {
 /// key.
 pub fn start_command(persona: &PersonaSettings) -> Option<Vec<String>> {
     let cli = persona.cli()?;
-    let arguments = cli.adapter().login.start?;
+    let arguments = cli.adapter().login.start_args?;
 
+    // Use the persona's own program if that is the CLI itself, and not a script around it.
     let runs_cli = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
     let configured_program = if runs_cli { persona.command.first() } else { None };
     let program = match (configured_program, &persona.working_dir) {
@@ -33,7 +34,7 @@ pub fn start_command(persona: &PersonaSettings) -> Option<Vec<String>> {
 
 /// The arguments that print the state of the login. `None` if the CLI has no such command.
 pub fn status_arguments(cli: Harness) -> Option<&'static [&'static str]> {
-    cli.adapter().login.status
+    cli.adapter().login.status_args
 }
 
 /// Parses the output of a CLI that was run with [`status_arguments`]. `None` if it did not exit by itself.
@@ -49,27 +50,28 @@ pub fn parse_status(run: FinishedRun<'_>) -> Option<LoginStatus> {
     })
 }
 
-/// Whether a CLI ignores its stored login, given the contents of its `settings` files and its environment.
+/// Whether a CLI ignores its stored login, because its environment or one of its JSON `settings_files` gives it another
+/// credential, such as an API key.
 pub fn has_other_credential(
-    end: &LoginExpiry,
-    settings: &[Vec<u8>],
-    variable: impl Fn(&str) -> Option<String>,
+    expiry: &LoginExpiry,
+    settings_files: &[Vec<u8>],
+    read_variable: impl Fn(&str) -> Option<String>,
 ) -> bool {
     let is_on = |value: &str| !["", "0", "false", "no", "off"].contains(&value.to_ascii_lowercase().as_str());
     let is_set = |value: &Value| value.as_str().map_or(*value == 1 || *value == true, is_on);
-    let names = || end.overriding_variables.iter().copied();
+    let names = || expiry.overriding_variables.iter().copied();
 
-    if names().filter_map(variable).any(|value| is_on(&value)) {
+    if names().filter_map(read_variable).any(|value| is_on(&value)) {
         return true;
     }
 
-    let mut files = settings.iter().flat_map(|content| serde_json::from_slice::<Value>(content));
-    files.any(|file| is_set(&file[end.overriding_setting]) || names().any(|name| is_set(&file["env"][name])))
+    let mut files = settings_files.iter().flat_map(|content| serde_json::from_slice::<Value>(content));
+    files.any(|file| is_set(&file[expiry.overriding_setting]) || names().any(|name| is_set(&file["env"][name])))
 }
 
 /// When the login in the file `credentials` expires, in Unix milliseconds.
-pub fn expires_at_ms(end: &LoginExpiry, credentials: &[u8]) -> Option<u64> {
-    (end.at_ms)(&serde_json::from_slice(credentials).ok()?)
+pub fn expires_at_ms(expiry: &LoginExpiry, credentials: &[u8]) -> Option<u64> {
+    (expiry.read_expiry_ms)(&serde_json::from_slice(credentials).ok()?)
 }
 
 #[cfg(test)]
@@ -89,7 +91,7 @@ mod tests {
             ("{}", "CLAUDE_CODE_USE_POWERSHELL_TOOL", "1", false),
         ] {
             let variable = |wanted: &str| (wanted == name).then(|| value.to_owned());
-            let end = Harness::Claude.adapter().login.end.as_ref().unwrap();
+            let end = Harness::Claude.adapter().login.expiry.as_ref().unwrap();
             assert_eq!(has_other_credential(end, &[settings.into()], variable), expected, "{settings} {name}");
         }
     }
@@ -109,7 +111,7 @@ mod tests {
             let mut capture = OutputCapture::default();
             capture.push_stdout(output.as_bytes());
             assert_eq!(
-                parse_status(capture.outcome(ProcessEnd::Exited(status), Duration::ZERO)),
+                parse_status(capture.to_finished_run(ProcessEnd::Exited(status), Duration::ZERO)),
                 Some(expected),
                 "{output}"
             );

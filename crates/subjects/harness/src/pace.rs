@@ -12,16 +12,16 @@ const MAX_SLOW_DOWN: u32 = 64;
 pub struct TickPace {
     /// Whether the tick was skipped without running the model. Such a tick does not count towards daily limits, and
     /// does not show whether the vendor works.
-    pub skipped: bool,
+    pub was_skipped: bool,
     /// The factor, from 1 to 64, by which to lengthen the wait before the persona's next tick.
-    pub slow_down: u32,
+    pub slow_down_factor: u32,
     /// How soon the next tick should run, to confirm a failure.
     pub confirm_in: Option<Duration>,
 }
 
 impl Default for TickPace {
     fn default() -> Self {
-        Self { skipped: false, slow_down: 1, confirm_in: None }
+        Self { was_skipped: false, slow_down_factor: 1, confirm_in: None }
     }
 }
 
@@ -29,7 +29,7 @@ impl TickPace {
     /// The pace that a wrapper reported. A factor that is out of range is clamped.
     pub fn from_report(skipped: bool, slow_down: u32, confirm_in_ms: Option<u32>) -> Self {
         let confirm_in = confirm_in_ms.map(|ms| Duration::from_millis(ms.into()));
-        Self { skipped, slow_down: slow_down.clamp(1, MAX_SLOW_DOWN), confirm_in }
+        Self { was_skipped: skipped, slow_down_factor: slow_down.clamp(1, MAX_SLOW_DOWN), confirm_in }
     }
 }
 
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn a_bad_factor_is_clamped() {
         assert_eq!(
-            [0, 1, 8, 64, 1000].map(|factor| TickPace::from_report(false, factor, None).slow_down),
+            [0, 1, 8, 64, 1000].map(|factor| TickPace::from_report(false, factor, None).slow_down_factor),
             [1, 1, 8, 64, 64]
         );
     }

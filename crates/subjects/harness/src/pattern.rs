@@ -50,8 +50,8 @@ pub(super) struct WordingRule {
 }
 
 impl WordingRule {
-    pub fn to_fault_pattern(&'static self, loose: bool) -> FaultPattern {
-        FaultPattern { regex: LineRegex(RegexSource::BuiltIn(&self.pattern)), reason: self.reason, loose }
+    pub fn to_fault_pattern(&'static self) -> FaultPattern {
+        FaultPattern { regex: LineRegex(RegexSource::BuiltIn(&self.pattern)), reason: self.reason, loose: false }
     }
 }
 

@@ -110,7 +110,8 @@ impl Harness {
         self.adapter().vendor
     }
 
-    /// The command of one tick.
+    /// Builds the command line of one tick: the program, its headless and permission flags, the model, any extra
+    /// arguments, and the prompt.
     ///
     /// # Errors
     /// [`UnsupportedPermissions`] if the CLI cannot grant the requested permissions.
@@ -119,13 +120,13 @@ impl Harness {
         let mut argv = vec![invocation.program.unwrap_or(adapter.program)];
 
         let mut extra_flags = invocation.extra_args.iter().filter_map(|argument| argument.split('=').next());
-        if !extra_flags.any(|flag| self.lets_override(flag)) {
-            argv.extend(adapter.headless);
+        if !extra_flags.any(|flag| self.is_overridable_flag(flag)) {
+            argv.extend(adapter.headless_args);
         }
         match invocation.permissions {
             Permissions::Default => {}
-            Permissions::Edit => argv.extend(adapter.edit.ok_or(UnsupportedPermissions(self))?),
-            Permissions::Full => argv.extend(adapter.full),
+            Permissions::Edit => argv.extend(adapter.edit_args.ok_or(UnsupportedPermissions(self))?),
+            Permissions::Full => argv.extend(adapter.full_access_args),
         }
         if let Some(model) = invocation.model {
             argv.extend(["--model", model]);
@@ -138,8 +139,8 @@ impl Harness {
     }
 
     /// Whether the user may pass `flag` in `extra_args` to override the value that the preset sets.
-    pub(crate) fn lets_override(self, flag: &str) -> bool {
-        self.adapter().overridable.contains(&flag)
+    pub(crate) fn is_overridable_flag(self, flag: &str) -> bool {
+        self.adapter().overridable_flags.contains(&flag)
     }
 
     /// The command that checks whether the CLI starts.
@@ -161,10 +162,12 @@ impl Harness {
             .map(|word| word.trim_matches('"'))
             .collect();
 
-        self.adapter().grants.iter().filter(|grant| is_relevant(grant)).any(|grant| {
-            let grant: Vec<_> = grant.split('=').collect();
-            words.windows(grant.len()).any(|window| window == grant)
-        })
+        // A grant such as `--flag=value` must match two words in a row.
+        let is_in_argv = |grant: &str| {
+            let grant_words: Vec<_> = grant.split('=').collect();
+            words.windows(grant_words.len()).any(|window| window == grant_words)
+        };
+        self.adapter().permission_grants.iter().any(|grant| is_relevant(grant) && is_in_argv(grant))
     }
 }
 
@@ -183,9 +186,9 @@ pub fn adapters() -> impl Iterator<Item = &'static CliAdapter> {
     Harness::ALL.iter().map(|cli| cli.adapter())
 }
 
-/// The environment variable that turns a CLI's self-update off. The other CLIs do not update themselves in headless
-/// runs.
-pub fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)> {
+/// The name and value of the environment variable that turns a CLI's self-update off. `None` if the CLI does not update
+/// itself in headless runs.
+pub fn self_update_off_variable(cli: Harness) -> Option<(&'static str, &'static str)> {
     cli.adapter().installation.update_switch
 }
 
@@ -220,14 +223,14 @@ pub fn extra_directory_argument(cli: Harness, dir: &std::path::Path, permissions
 
 /// Whether `argv` has a flag that permits the CLI to do more than edit files.
 pub fn grants_shell(cli: Harness, argv: &[String]) -> bool {
-    let edit_arguments = cli.adapter().edit.unwrap_or_default();
+    let edit_arguments = cli.adapter().edit_args.unwrap_or_default();
     cli.has_grant(argv, |grant| !edit_arguments.contains(&grant))
 }
 
 /// The default patterns for recognising faults in the output of a custom tick command. They are the patterns of
 /// `vendor`'s own CLI, followed by the generic ones.
 pub fn default_patterns(vendor: &str) -> Vec<FaultPattern> {
-    let own = harness_for_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
-    let generic = wordings::GENERIC.iter().map(|rule| rule.to_fault_pattern(true));
-    own.map(|rule| rule.to_fault_pattern(false)).chain(generic).collect()
+    let vendor_rules = harness_for_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().wording_rules);
+    let generic_patterns = wordings::GENERIC.iter().map(|rule| FaultPattern { loose: true, ..rule.to_fault_pattern() });
+    vendor_rules.map(|rule| rule.to_fault_pattern()).chain(generic_patterns).collect()
 }

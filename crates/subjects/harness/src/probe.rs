@@ -36,9 +36,9 @@ impl VersionProbeResult {
 }
 
 /// Whether a version probe could change the tick's classification.
-pub fn wants_probe(tick: FinishedRun<'_>, reading: TickClassification) -> bool {
+pub fn wants_probe(tick: FinishedRun<'_>, classification: TickClassification) -> bool {
     let silent = tick.printed_bytes() == 0;
-    match reading.fault {
+    match classification.fault {
         // Probe after every BROKEN tick, unless the program could not even be started.
         Some(FaultClass::Broken) => tick.ended != ProcessEnd::NotStarted,
         // The CLI exited 0 without output. Either it hid an API error, or its executable is an empty file. The probe
@@ -50,10 +50,10 @@ pub fn wants_probe(tick: FinishedRun<'_>, reading: TickClassification) -> bool {
 
 /// Revises a tick's classification with the result of the version probe that followed it.
 #[must_use]
-pub fn apply_probe_result(reading: TickClassification, probe: VersionProbeResult) -> TickClassification {
-    match (probe, reading.reason) {
+pub fn apply_probe_result(classification: TickClassification, probe: VersionProbeResult) -> TickClassification {
+    match (probe, classification.reason) {
         (VersionProbeResult::Fails, _) => reading::broken(Reason::CliBroken),
         (VersionProbeResult::Starts, Reason::TickTimeout) => reading::environment(Reason::VendorSilent),
-        (VersionProbeResult::Starts | VersionProbeResult::Late, _) => reading,
+        (VersionProbeResult::Starts | VersionProbeResult::Late, _) => classification,
     }
 }

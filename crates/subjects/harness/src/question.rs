@@ -31,25 +31,25 @@ pub fn runs_without_tools(cli: Harness) -> bool {
     cli.adapter().question.is_without_tools
 }
 
-/// Builds the command that puts `question` to the model. `tick` is the persona's usual command line, `directory` is the
-/// question's working directory, and `read_config` reads a file from the CLI's own directory.
+/// Builds the command that puts `question` to the model. `tick_argv` is the persona's usual command line, `directory`
+/// is the question's working directory, and `read_config` reads a file from the CLI's own directory.
 pub fn build_command(
     cli: Harness,
-    tick: &[String],
+    tick_argv: &[String],
     question: &CliQuestion,
     directory: &Path,
     read_config: impl Fn(&str) -> String,
 ) -> CliCommand {
     let adapter = cli.adapter();
     let schema = question.answer_schema().to_string();
-    let kept = model_options(cli, tick);
+    let kept = model_options(cli, tick_argv);
     let mode = &adapter.question;
     let QuestionExtras { arguments, file } =
-        (mode.extras)(&QuestionContext { schema: &schema, directory, kept: &kept, read_config: &read_config });
+        (mode.extras)(&QuestionContext { schema: &schema, directory, kept_options: &kept, read_config: &read_config });
 
-    let program = [tick.first().map_or(adapter.program, String::as_str)];
+    let program = [tick_argv.first().map_or(adapter.program, String::as_str)];
     let mut argv: Vec<_> =
-        [&program[..], adapter.headless, mode.flags].concat().into_iter().map(str::to_owned).collect();
+        [&program[..], adapter.headless_args, mode.flags].concat().into_iter().map(str::to_owned).collect();
     argv.extend(arguments);
     argv.extend(kept.into_iter().flatten().map(str::to_owned));
     if !question.is_private() {
@@ -62,10 +62,10 @@ pub fn build_command(
     CliCommand { argv, file, stdin: Some(question.prompt()) }
 }
 
-/// The options that select the model and its endpoint, as flag and value pairs. They are taken from `tick`, the command
-/// line of a normal tick.
-fn model_options(cli: Harness, tick: &[String]) -> Vec<[&str; 2]> {
-    let words: Vec<_> = tick.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
+/// The options that select the model and its endpoint, as flag and value pairs. They are taken from the command line of
+/// a normal tick.
+fn model_options(cli: Harness, tick_argv: &[String]) -> Vec<[&str; 2]> {
+    let words: Vec<_> = tick_argv.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
     let keeps_option = cli.adapter().question.keeps_option;
 
     let mut kept = Vec::new();

@@ -21,8 +21,8 @@ pub enum StandardStream {
 /// A handle for queueing lines of output. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct OutputRelay {
-    lines: mpsc::Sender<RelayMessage>,
-    dropped: Arc<AtomicU64>,
+    sender: mpsc::Sender<RelayMessage>,
+    dropped_lines: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl OutputRelay {
         let (lines, mut queue) = mpsc::channel(QUEUE_LINES);
         let (done, written) = oneshot::channel();
         let dropped = Arc::new(AtomicU64::new(0));
-        let lost = Arc::clone(&dropped);
+        let dropped_by_senders = Arc::clone(&dropped);
 
         std::thread::Builder::new().name("output".into()).spawn(move || {
             while let Some(RelayMessage::Write(sink, line)) = queue.blocking_recv() {
@@ -52,7 +52,7 @@ impl OutputRelay {
                     }
                     StandardStream::Stderr => std::io::stderr().lock().write_all(&line),
                 };
-                let missing = lost.swap(0, Ordering::Relaxed);
+                let missing = dropped_by_senders.swap(0, Ordering::Relaxed);
                 if missing > 0 {
                     let _ = writeln!(
                         std::io::stderr(),
@@ -62,7 +62,7 @@ impl OutputRelay {
             }
             let _ = done.send(());
         })?;
-        Ok((Self { lines, dropped }, WriterFinished(written)))
+        Ok((Self { sender: lines, dropped_lines: dropped }, WriterFinished(written)))
     }
 
     /// A relay whose lines go to the returned stream. The stream ends when every clone of the relay is dropped.
@@ -72,40 +72,40 @@ impl OutputRelay {
             RelayMessage::Write(sink, line) => Some((sink, line)),
             RelayMessage::End => None,
         });
-        (Self { lines, dropped: Arc::default() }, stream)
+        (Self { sender: lines, dropped_lines: Arc::default() }, stream)
     }
 
     /// Completes when the receiving side is gone.
     pub async fn closed(&self) {
-        self.lines.closed().await;
+        self.sender.closed().await;
     }
 
     /// Queues a line, or drops it if the queue stays full for [`SEND_LIMIT`].
-    pub async fn pass(&self, sink: StandardStream, line: Vec<u8>) {
+    pub async fn queue_line(&self, sink: StandardStream, line: Vec<u8>) {
         // While the writer thread is stuck, drop lines without waiting.
-        let stuck = self.dropped.load(Ordering::Relaxed) > 0;
+        let stuck = self.dropped_lines.load(Ordering::Relaxed) > 0;
         let limit = if stuck { Duration::ZERO } else { SEND_LIMIT };
-        if tokio::time::timeout(limit, self.lines.send(RelayMessage::Write(sink, line))).await.is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        if tokio::time::timeout(limit, self.sender.send(RelayMessage::Write(sink, line))).await.is_err() {
+            self.dropped_lines.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// A relay that drops every line.
     pub fn discarding() -> Self {
-        Self { lines: mpsc::channel(1).0, dropped: Arc::default() }
+        Self { sender: mpsc::channel(1).0, dropped_lines: Arc::default() }
     }
 
     /// Stops the writer after the lines that are already queued.
     pub async fn close(&self) {
-        let _ = tokio::time::timeout(SEND_LIMIT, self.lines.send(RelayMessage::End)).await;
+        let _ = tokio::time::timeout(SEND_LIMIT, self.sender.send(RelayMessage::End)).await;
     }
 }
 
 /// Lets the relay serve as the log writer. It never blocks.
 impl std::io::Write for OutputRelay {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.lines.try_send(RelayMessage::Write(StandardStream::Stderr, bytes.to_vec())).is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        if self.sender.try_send(RelayMessage::Write(StandardStream::Stderr, bytes.to_vec())).is_err() {
+            self.dropped_lines.fetch_add(1, Ordering::Relaxed);
         }
         Ok(bytes.len())
     }

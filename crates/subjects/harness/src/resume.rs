@@ -42,9 +42,13 @@ static ZONE: Pattern = Pattern::new(r"(?u-i)^[ ]*(?:\(([A-Za-z_]+(?:/[A-Za-z_+-]
 /// Parses from an error line the time at which the vendor will accept requests again, in Unix seconds.
 pub fn parse_resume_time(line: &str, now: &Zoned) -> Option<u64> {
     CUE.regex().captures_iter(line).take(8).find_map(|cue| {
-        let rest = &line[cue.get(0)?.end()..];
-        let rest = &rest[FILLER.regex().find(rest).map_or(0, |filler| filler.end())..];
-        validate_resume_time(parse_unix_time(rest, cue.name("bare").is_some(), now)?, now)
+        // The time follows a cue such as "try again", after any punctuation and filler words.
+        let after_cue = &line[cue.get(0)?.end()..];
+        let filler_length = FILLER.regex().find(after_cue).map_or(0, |filler| filler.end());
+        let allows_bare_seconds = cue.name("bare").is_some();
+
+        let resume_at = parse_unix_time(&after_cue[filler_length..], allows_bare_seconds, now)?;
+        validate_resume_time(resume_at, now)
     })
 }
 
@@ -109,7 +113,8 @@ fn parse_duration_seconds(mut text: &str) -> Option<i64> {
     found.then(|| seconds.ceil().min(1e12) as i64)
 }
 
-/// Parses `3pm`, `Oct 9 at 5pm`, `Monday, 15:30 UTC` or `tomorrow at 3 am (Europe/Berlin)`.
+/// Parses `3pm`, `Oct 9 at 5pm`, `Monday, 15:30 UTC` or `tomorrow at 3 am (Europe/Berlin)`, and returns its next
+/// occurrence in Unix seconds.
 fn parse_calendar_time(text: &str, now: &Zoned) -> Option<i64> {
     enum Day {
         Any,
@@ -158,21 +163,21 @@ fn parse_calendar_time(text: &str, now: &Zoned) -> Option<i64> {
         Some(name) => parse_time_zone(name)?,
         None => now.time_zone().clone(),
     };
-    let here = now.with_time_zone(zone.clone());
-    let at = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
-    let upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > here.timestamp().as_second();
+    let today = now.with_time_zone(zone.clone()).date();
+    let time_on = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
+    let is_upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > now.timestamp().as_second();
 
     let at = match day {
-        Day::Any => at(here.date()).filter(upcoming).or_else(|| at(here.date().tomorrow().ok()?)),
-        Day::Tomorrow => at(here.date().tomorrow().ok()?),
+        Day::Any => time_on(today).filter(is_upcoming).or_else(|| time_on(today.tomorrow().ok()?)),
+        Day::Tomorrow => time_on(today.tomorrow().ok()?),
         Day::Week(weekday) => {
-            let today = if here.date().weekday() == weekday { at(here.date()) } else { None };
-            today.filter(upcoming).or_else(|| at(here.date().nth_weekday(1, weekday).ok()?))
+            let time_today = if today.weekday() == weekday { time_on(today) } else { None };
+            time_today.filter(is_upcoming).or_else(|| time_on(today.nth_weekday(1, weekday).ok()?))
         }
-        Day::Date(month, day, Some(year)) => at(Date::new(year, month, day).ok()?),
+        Day::Date(month, day, Some(year)) => time_on(Date::new(year, month, day).ok()?),
         Day::Date(month, day, None) => {
-            let in_year = |year| Date::new(year, month, day).ok().and_then(at);
-            in_year(here.year()).filter(upcoming).or_else(|| in_year(here.year() + 1))
+            let in_year = |year| Date::new(year, month, day).ok().and_then(time_on);
+            in_year(today.year()).filter(is_upcoming).or_else(|| in_year(today.year() + 1))
         }
     }?;
     Some(at.timestamp().as_second())

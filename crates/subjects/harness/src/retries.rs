@@ -17,22 +17,26 @@ const LIMIT_AFTER_CHANGE: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Retries {
     /// The number of progress events before these retries.
-    progress: u64,
+    progress_events: u64,
     count: u32,
     is_network_error: bool,
     /// Whether the CLI said that it is waiting for the network. It may then print no further retry.
-    is_waiting: bool,
+    is_waiting_for_network: bool,
 }
 
 impl Retries {
+    /// Counts a retry event. Progress or success starts the count again.
     pub(super) fn record(&mut self, adapter: &CliAdapter, event: &CliEvent) {
         match event {
             CliEvent::Retry(error) => self.record_retry(adapter, error),
-            CliEvent::Progress | CliEvent::Succeeded => *self = Self { progress: self.progress + 1, ..Self::default() },
+            CliEvent::Progress | CliEvent::Succeeded => {
+                *self = Self { progress_events: self.progress_events + 1, ..Self::default() }
+            }
             _ => {}
         }
     }
 
+    /// Counts one retry if this piece of stderr has any retry notice. The last notice gives the cause.
     pub(super) fn record_stderr_notices(&mut self, adapter: &CliAdapter, stderr: &str) {
         if let Some(line) = stderr.lines().rfind(|line| error_text::is_retry_notice(line)) {
             self.record_retry(adapter, &CliError::new(line));
@@ -42,7 +46,7 @@ impl Retries {
     fn record_retry(&mut self, adapter: &CliAdapter, error: &CliError) {
         self.count = self.count.saturating_add(1);
         self.is_network_error = cause::recognised_cause(adapter, error) == Some(Reason::NetworkDown);
-        self.is_waiting = error.text.contains("waiting for network");
+        self.is_waiting_for_network = error.text.contains("waiting for network");
     }
 }
 
@@ -50,34 +54,36 @@ impl Retries {
 #[derive(Clone, Copy, Debug)]
 pub struct RetryWatch {
     settings_have_changed: bool,
-    progress: u64,
-    count: u32,
-    first_at: Option<Duration>,
+    progress_events: u64,
+    retries_seen: u32,
+    first_retry_at: Option<Duration>,
 }
 
 impl RetryWatch {
     pub const fn new(settings_have_changed: bool) -> Self {
-        Self { settings_have_changed, progress: 0, count: 0, first_at: None }
+        Self { settings_have_changed, progress_events: 0, retries_seen: 0, first_retry_at: None }
     }
 
     /// Updates the timer at `elapsed` into the tick, and returns whether the CLI has been retrying for too long.
     pub(super) fn has_expired(&mut self, retries: &Retries, elapsed: Duration) -> bool {
-        if retries.progress != self.progress {
-            *self = Self { progress: retries.progress, ..Self::new(self.settings_have_changed) };
+        if retries.progress_events != self.progress_events {
+            *self = Self { progress_events: retries.progress_events, ..Self::new(self.settings_have_changed) };
         }
         if retries.count == 0 {
             return false;
         }
 
-        let lasted = elapsed.saturating_sub(*self.first_at.get_or_insert(elapsed));
+        let lasted = elapsed.saturating_sub(*self.first_retry_at.get_or_insert(elapsed));
         // Silence after a retry is usually the model writing a long answer, so it takes another retry to stop the tick.
-        let has_retried = std::mem::replace(&mut self.count, retries.count) != retries.count;
-        let never_connected = retries.progress == 0 && retries.is_network_error;
+        let has_retried_again = retries.count != self.retries_seen;
+        self.retries_seen = retries.count;
+
+        let never_connected = retries.progress_events == 0 && retries.is_network_error;
         let limit = match (never_connected, self.settings_have_changed) {
             (true, true) => LIMIT_AFTER_CHANGE,
             (true, false) => LIMIT_UNCONNECTED,
             (false, _) => RETRY_LIMIT,
         };
-        (has_retried || retries.is_waiting) && lasted >= limit
+        (has_retried_again || retries.is_waiting_for_network) && lasted >= limit
     }
 }

@@ -24,21 +24,25 @@ const LOAD_ERROR_NOTICES: [&str; 8] = [
 #[derive(Clone, Debug, Default)]
 pub struct RuleErrors {
     /// The CLI's line about a file that it could not load.
-    pub unloaded: Option<String>,
+    pub load_error: Option<String>,
     /// The hooks that were due before a tool, by their event and tool. Each has its error if it could not start.
-    pub hooks: BTreeMap<String, Option<String>>,
+    pub hook_start_errors: BTreeMap<String, Option<String>>,
 }
 
 impl RuleErrors {
-    /// Records claude's report on a hook. Any other event is ignored.
+    /// Records claude's report on a `PreToolUse` hook, with an error if the hook could not start. Any other event is
+    /// ignored.
     pub(super) fn record_hook(&mut self, event: &Value) {
-        if event["subtype"] != "hook_response" || event["hook_event"] != "PreToolUse" || self.hooks.len() >= MAX_HOOKS {
+        if event["subtype"] != "hook_response"
+            || event["hook_event"] != "PreToolUse"
+            || self.hook_start_errors.len() >= MAX_HOOKS
+        {
             return;
         }
 
         let name = json_text(&event["hook_name"]);
-        let error = self.hooks.entry(name.to_owned()).or_default();
-        // Any other status may be the hook's own answer.
+        let error = self.hook_start_errors.entry(name.to_owned()).or_default();
+        // A shell exits with 126 or 127 if it cannot run the command. Any other status may be the hook's own answer.
         if let Some(status @ (126 | 127)) = event["exit_code"].as_i64() {
             *error = Some(format!("hook {name} exits with {status}: {}", json_text(&event["stderr"]).trim()));
         }
@@ -101,7 +105,7 @@ mod tests {
                     &serde_json::json!({"subtype": "hook_response", "hook_event": event, "exit_code": status}),
                 );
             }
-            assert_eq!(errors.hooks.values().any(Option::is_some), is_error, "{event} {status}");
+            assert_eq!(errors.hook_start_errors.values().any(Option::is_some), is_error, "{event} {status}");
         }
     }
 }

@@ -39,17 +39,18 @@ impl SessionTotals {
         }
         let Some(id) = spent.session_id.clone() else { return spent };
 
-        let Some(reported) = spent.reported else {
+        let Some(reported) = spent.reported_usage else {
             if spent.unpriced_tokens() > 0 {
                 self.replace_total(id, None);
             }
             return spent;
         };
 
-        let tokens = if sums_tokens { reported } else { spent.by_model };
+        let tokens = if sums_tokens { reported } else { spent.usage_by_model };
         let total =
             RecordedTotal { tokens: tokens.token_counts(), cost_micros: reported.cost_usd.map_or(0, usd_to_micros) };
         let is_complete = spent.unpriced_tokens() == 0;
+        // `None` means that the session's earlier total is unknown.
         let earlier = match self.replace_total(id, is_complete.then_some(total)) {
             Some(recorded) => recorded,
             None if may_resume => None,
@@ -57,8 +58,8 @@ impl SessionTotals {
         };
 
         if sums_tokens {
-            let own = earlier.map_or(spent.streamed, |earlier| tokens_since(earlier, total));
-            return RunSpending { reported: Some(own), ..spent };
+            let this_run = earlier.map_or(spent.streamed_usage, |earlier| tokens_since(earlier, total));
+            return RunSpending { reported_usage: Some(this_run), ..spent };
         }
         subtract_earlier_cost(spent, reported, earlier, total)
     }
@@ -94,8 +95,8 @@ fn subtract_earlier_cost(
     total: RecordedTotal,
 ) -> RunSpending {
     // The cost covers the tokens that are listed by model. In a new session or an old release, those are the run's.
-    let listed = spent.by_model.total_tokens();
-    let from_other_runs = listed.saturating_sub(reported.total_tokens().max(spent.streamed.total_tokens()));
+    let listed = spent.usage_by_model.total_tokens();
+    let from_other_runs = listed.saturating_sub(reported.total_tokens().max(spent.streamed_usage.total_tokens()));
     let earlier_tokens = earlier.map_or(0, |earlier| TokenUsage::from_counts(earlier.tokens).total_tokens());
     let covers_only_this_run = listed > 0 && from_other_runs < earlier_tokens.max(1);
     if covers_only_this_run {
@@ -103,13 +104,15 @@ fn subtract_earlier_cost(
     }
 
     let Some(earlier) = earlier else {
-        let session_price =
-            TokenPrice::from_cost(total.cost_micros, spent.by_model.weighted_tokens().max(reported.weighted_tokens()));
-        let unpriced = TokenUsage { cost_usd: None, ..reported }.plus_tokens(spent.unpriced.unwrap_or_default());
-        return RunSpending { reported: None, unpriced: Some(unpriced), session_price, ..spent };
+        let session_price = TokenPrice::from_cost(
+            total.cost_micros,
+            spent.usage_by_model.weighted_tokens().max(reported.weighted_tokens()),
+        );
+        let unpriced = TokenUsage { cost_usd: None, ..reported }.plus_tokens(spent.unpriced_usage.unwrap_or_default());
+        return RunSpending { reported_usage: None, unpriced_usage: Some(unpriced), session_price, ..spent };
     };
     let cost_usd = reported.cost_usd.map(|_| count_increase(earlier.cost_micros, total.cost_micros) as f64 / 1e6);
-    RunSpending { reported: Some(TokenUsage { cost_usd, ..reported }), ..spent }
+    RunSpending { reported_usage: Some(TokenUsage { cost_usd, ..reported }), ..spent }
 }
 
 #[cfg(test)]

@@ -36,19 +36,20 @@ pub fn relies_on_sessions(cli: Harness, argv: &[String]) -> bool {
 pub fn no_storage_flags(cli: Harness, argv: &[String], id: &str) -> Vec<String> {
     let words = option_words(argv);
     let sessions = &cli.adapter().sessions;
-    let accepts_flags = sessions.needs.is_empty() || sessions.needs.iter().any(|name| words.contains(name));
+    let accepts_flags =
+        sessions.required_args.is_empty() || sessions.required_args.iter().any(|name| words.contains(name));
     if !accepts_flags {
         return Vec::new();
     }
 
-    let sets_id = match sessions.given_id {
+    let sets_id = match sessions.id_policy {
         SessionIdPolicy::Never => false,
         SessionIdPolicy::WithPlainOutput => !cli.adapter().selects_json(argv),
         SessionIdPolicy::Always => true,
     };
 
     let mut added = Vec::new();
-    if let Some(switch) = sessions.switch
+    if let Some(switch) = sessions.no_storage_flag
         && !words.contains(&switch)
     {
         added.push(switch.to_owned());

@@ -107,7 +107,7 @@ pub struct DailyLimits {
 }
 
 impl DailyLimits {
-    pub fn is_set(self) -> bool {
+    pub fn has_any_limit(self) -> bool {
         self.ticks.is_some() || self.tokens.is_some() || self.cost_usd.is_some()
     }
 }

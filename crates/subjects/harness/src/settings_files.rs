@@ -10,7 +10,7 @@ pub const SHELL_FILES: [&str; 8] =
 
 /// The arguments with which a CLI loads its settings and stops, for lack of a prompt.
 pub fn validation_arguments(cli: Harness) -> Option<&'static [&'static str]> {
-    cli.adapter().validation
+    cli.adapter().validation_args
 }
 
 /// Picks the lines about settings files that the CLI ignores entirely, from the `stderr` of a run with
@@ -25,7 +25,7 @@ pub fn ignored_files(stderr: &str) -> Vec<String> {
 pub struct SettingsFile {
     pub path: PathBuf,
     /// Whether only the CLI writes the file, so that no change of it is the operator's.
-    pub is_state: bool,
+    pub is_cli_state: bool,
     /// Whether others use the file too, as they do a project's settings.
     pub is_shared: bool,
 }
@@ -33,7 +33,7 @@ pub struct SettingsFile {
 impl SettingsFile {
     /// A file that people edit.
     pub fn user_edited(path: PathBuf) -> Self {
-        Self { path, is_state: false, is_shared: false }
+        Self { path, is_cli_state: false, is_shared: false }
     }
 }
 
@@ -47,8 +47,14 @@ pub struct RuleDir {
 }
 
 impl RuleDir {
-    fn from_spec(parent: &Path, rules: RuleDirSpec, is_shared: bool) -> Self {
-        Self { path: parent.join(rules.dir), extension: rules.extension, is_shared }
+    /// A rule directory below `parent` whose files only this user has.
+    fn unshared(parent: &Path, rules: RuleDirSpec) -> Self {
+        Self { path: parent.join(rules.dir), extension: rules.extension, is_shared: false }
+    }
+
+    /// A rule directory below `parent` whose files others use too.
+    fn shared(parent: &Path, rules: RuleDirSpec) -> Self {
+        Self { is_shared: true, ..Self::unshared(parent, rules) }
     }
 
     pub fn includes_file(&self, file: &Path) -> bool {
@@ -58,8 +64,8 @@ impl RuleDir {
 
 /// The files with rules that only root can write, and the directory with more of them. `None` if they are not known.
 pub fn managed_rules(cli: Harness) -> Option<(&'static [&'static str], RuleDir)> {
-    let (files, rules) = cli.adapter().files.managed?;
-    Some((files, RuleDir::from_spec(Path::new("/"), rules, true)))
+    let (files, rules) = cli.adapter().files.managed_rules?;
+    Some((files, RuleDir::shared(Path::new("/"), rules)))
 }
 
 /// The directories and the environment that decide where a CLI looks for its files.
@@ -68,25 +74,25 @@ pub struct CliDirectories<'a> {
     pub home: &'a Path,
     pub working_dir: &'a Path,
     /// Looks up a path in the CLI's environment.
-    pub variable: fn(&str) -> Option<PathBuf>,
+    pub read_path_variable: fn(&str) -> Option<PathBuf>,
 }
 
 impl CliDirectories<'_> {
     /// The settings files of a CLI: the user's, and then the project's.
     pub fn settings_files(self, cli: Harness) -> Vec<SettingsFile> {
-        let known = &cli.adapter().files;
-        let state_dir = known.user_dir.override_variable().and_then(|name| self.dir_from_variable(name));
-        let state = known.state.map(|name| state_dir.as_deref().unwrap_or(self.home).join(name));
-        let mut files = Vec::from_iter(state.map(|path| SettingsFile { path, is_state: true, is_shared: false }));
+        let spec = &cli.adapter().files;
+        let state_dir = spec.user_dir.override_variable().and_then(|name| self.dir_from_variable(name));
+        let state = spec.state_file.map(|name| state_dir.as_deref().unwrap_or(self.home).join(name));
+        let mut files = Vec::from_iter(state.map(|path| SettingsFile { path, is_cli_state: true, is_shared: false }));
 
-        let user = known.settings.iter().map(|name| self.user_dir(cli).join(name));
-        let local = known.local_settings.iter().map(|name| self.working_dir.join(name));
+        let user = spec.settings.iter().map(|name| self.user_dir(cli).join(name));
+        let local = spec.local_settings.iter().map(|name| self.working_dir.join(name));
         files.extend(user.chain(local).map(SettingsFile::user_edited));
 
-        for path in known.project_settings.iter().map(|name| self.working_dir.join(name)) {
+        for path in spec.project_settings.iter().map(|name| self.working_dir.join(name)) {
             // A persona that works in its home has one file for both purposes.
             if files.iter().all(|file| file.path != path) {
-                files.push(SettingsFile { path, is_state: false, is_shared: true });
+                files.push(SettingsFile { path, is_cli_state: false, is_shared: true });
             }
         }
         files
@@ -94,9 +100,9 @@ impl CliDirectories<'_> {
 
     /// The directories with a CLI's rules: the user's, and then the project's.
     pub fn rule_dirs(self, cli: Harness) -> Vec<RuleDir> {
-        let known = &cli.adapter().files;
-        let user = known.rules.map(|rules| RuleDir::from_spec(&self.user_dir(cli), rules, false));
-        let project = known.project_rules.map(|rules| RuleDir::from_spec(self.working_dir, rules, true));
+        let spec = &cli.adapter().files;
+        let user = spec.rules.map(|rules| RuleDir::unshared(&self.user_dir(cli), rules));
+        let project = spec.project_rules.map(|rules| RuleDir::shared(self.working_dir, rules));
 
         let mut dirs: Vec<_> = user.into_iter().chain(project).collect();
         dirs.dedup_by(|project, user| project.path == user.path);
@@ -131,6 +137,6 @@ impl CliDirectories<'_> {
 
     /// The directory that `variable` names.
     fn dir_from_variable(self, variable: &str) -> Option<PathBuf> {
-        (self.variable)(variable).map(|dir| self.working_dir.join(dir))
+        (self.read_path_variable)(variable).map(|dir| self.working_dir.join(dir))
     }
 }

@@ -39,7 +39,7 @@ fn read(cli: Harness, ended: ProcessEnd, stdout: &str, stderr: &str) -> TickRepo
 #[track_caller]
 fn check(cases: &[(Harness, ProcessEnd, &str, &str, Reason)]) {
     let wrong = cases.iter().filter_map(|case @ (cli, ended, stdout, stderr, expected)| {
-        let got = read(*cli, *ended, stdout, stderr).reading.reason;
+        let got = read(*cli, *ended, stdout, stderr).classification.reason;
         (got != *expected).then(|| format!("{case:?} was read as {got}\n"))
     });
     let wrong: String = wrong.collect();
@@ -225,13 +225,13 @@ fn a_cli_that_was_asked_for_json_and_prints_none_is_not_healthy() {
             (Exited(0), r#"{"kind":"answer","says":"quota exceeded"}"#, Setup),
             (Exited(1), "{\"kind\":\"answer\"}\n1\n2\n3\n{\"says\":\"quota exceeded\"}", TickFailed),
         ] {
-            assert_eq!(read(cli, &[], ended, stdout).reading.reason, expected, "{cli:?}: {stdout}");
+            assert_eq!(read(cli, &[], ended, stdout).classification.reason, expected, "{cli:?}: {stdout}");
         }
     }
     assert!(read(Codex, &[], Exited(0), "Welcome").error_line.unwrap().ends_with("instead of JSON: Welcome"));
     let text = &["--output-format=text".to_owned()][..];
     for (cli, extra_args) in [(Claude, text), (Kiro, &[]), (Agy, text)] {
-        assert_eq!(read(cli, extra_args, Exited(0), "Please sign in to the registry.").reading.reason, TickOk);
+        assert_eq!(read(cli, extra_args, Exited(0), "Please sign in to the registry.").classification.reason, TickOk);
     }
 }
 
@@ -275,8 +275,8 @@ fn api_and_permission_errors_from_the_agy_cli_are_environment_faults() {
 
 #[test]
 fn no_output_from_the_agy_cli_is_a_vendor_fault_unless_its_version_probe_fails() {
-    let reading = read(Agy, Exited(0), "", "").reading;
-    assert!(wants_probe(OutputCapture::default().outcome(Exited(0), Duration::ZERO), reading));
+    let reading = read(Agy, Exited(0), "", "").classification;
+    assert!(wants_probe(OutputCapture::default().to_finished_run(Exited(0), Duration::ZERO), reading));
     assert_eq!(
         [VersionProbeResult::Starts, VersionProbeResult::Fails].map(|probe| apply_probe_result(reading, probe).reason),
         [VendorSilent, CliBroken]
@@ -288,7 +288,7 @@ fn a_script_is_judged_by_its_exit_status_and_may_print_nothing() {
     let patterns = default_patterns("alibaba-qwen");
     let reason = |program: &str, ended, stdout| {
         let classifier = Classifier::new(None, &[program.to_owned()], "alibaba-qwen", &patterns);
-        read_with(classifier, ended, stdout, "").reading.reason
+        read_with(classifier, ended, stdout, "").classification.reason
     };
     for (ended, stdout, script, cli) in [
         (Exited(0), "", TickOk, TickHollow),
@@ -306,7 +306,7 @@ fn a_configured_pattern_overrides_built_in_rules_but_is_not_applied_to_the_model
     let regex = regex::Regex::new("proxy says no").unwrap().into();
     let patterns = [FaultPattern { regex, reason: NetworkDown, loose: false }];
     let classifier = Classifier::new(Some(Claude), &[], "anthropic", &patterns);
-    let reason = |stdout| read_with(classifier, Exited(1), stdout, "").reading.reason;
+    let reason = |stdout| read_with(classifier, Exited(1), stdout, "").classification.reason;
     assert_eq!(reason("API Error: 403 proxy says no"), NetworkDown);
     assert_eq!(reason(r#"{"type":"result","is_error":true,"result":"proxy says no"}"#), NetworkDown);
     assert_eq!(reason(r#"{"type":"assistant","text":"proxy says no"}"#), TickFailed);
@@ -332,7 +332,10 @@ fn the_reset_time_in_a_rate_limit_event_is_used_only_if_the_request_was_rejected
     for (status, wait) in [("rejected", 500), ("allowed", 60)] {
         let limit = json!({"type": "rate_limit_event", "rate_limit_info": {"status": status, "resetsAt": NOW + 500}});
         let result = json!({"type": "result", "is_error": true, "api_error_status": 429, "result": "resets in 1m"});
-        assert_eq!(read(Claude, Exited(1), &format!("{limit}\n{result}"), "").reading.resume_at, Some(NOW + wait));
+        assert_eq!(
+            read(Claude, Exited(1), &format!("{limit}\n{result}"), "").classification.resume_at,
+            Some(NOW + wait)
+        );
     }
 }
 
@@ -361,7 +364,7 @@ fn json_fields_are_still_parsed_after_huge_values_and_truncated_lines() {
         let text = "x".repeat(shift) + &r#"é\ud83d\"\\"#.repeat(20_000);
         let fields = r#""type":"result","is_error":true,"api_error_status":401"#;
         let stdout = format!("{{\"cut\":\"sho\n{{\"result\":\"{text}\",\"a\":[{wide}1],\"b\":{deep},{fields}}}");
-        assert_eq!(read(Claude, Exited(0), &stdout, "").reading.reason, Auth, "shift {shift}");
+        assert_eq!(read(Claude, Exited(0), &stdout, "").classification.reason, Auth, "shift {shift}");
     }
 }
 

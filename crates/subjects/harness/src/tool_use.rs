@@ -52,6 +52,7 @@ impl ToolCall<'_> {
         if self.kind == ToolKind::Shell { strip_shell_wrapper(self.argument) } else { self.argument.to_owned() }
     }
 
+    /// Whether the tool only organises the conversation, as a to-do list does.
     pub(super) fn is_planning_only(self) -> bool {
         PLANNING_TOOLS.contains(&self.tool) || self.may_end_turn()
     }
@@ -75,7 +76,7 @@ pub(super) enum ToolEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ToolFailureKind {
     /// The tool ran, and reported a failure.
-    Ran,
+    RanAndFailed,
     /// The CLI's permissions or a hook refused it. That may be intended.
     Denied,
     /// The shell, the sandbox or the program did not start.
@@ -101,10 +102,12 @@ impl CallCounts {
         self.total > 0 && !self.any_worked()
     }
 
+    /// Whether any call got to run, even if it then failed.
     pub const fn any_ran(self) -> bool {
         self.total > self.denied.saturating_add(self.not_started)
     }
 
+    /// Whether there were calls, and each was denied or did not start.
     pub const fn none_ran(self) -> bool {
         self.total > 0 && !self.any_ran()
     }
@@ -112,7 +115,7 @@ impl CallCounts {
     pub(super) const fn add_failure(&mut self, failure: ToolFailureKind) {
         self.failed = self.failed.saturating_add(1);
         match failure {
-            ToolFailureKind::Ran => {}
+            ToolFailureKind::RanAndFailed => {}
             ToolFailureKind::Denied => self.denied = self.denied.saturating_add(1),
             ToolFailureKind::NotStarted => self.not_started = self.not_started.saturating_add(1),
         }
@@ -127,7 +130,7 @@ pub struct ToolUse {
     /// Whether the CLI does not offer the model a shell.
     pub lacks_shell: bool,
     /// Whether a command succeeded and printed something. A shell that exits in a start-up file seldom does both.
-    pub shell_has_answered: bool,
+    pub shell_has_printed_output: bool,
 }
 
 /// A failed tool call. Its texts are untrusted, and are not masked.
@@ -138,7 +141,7 @@ pub struct FailedCall {
     pub argument: String,
     pub exit_status: Option<i64>,
     pub output: String,
-    pub failure: ToolFailureKind,
+    pub kind: ToolFailureKind,
 }
 
 #[derive(Debug)]
@@ -155,13 +158,14 @@ pub(super) struct ToolCounter {
     pub counts: ToolUse,
     /// The failure that best explains a problem, and whether it is a shell command's. A shell command ranks above any
     /// other call, then the graver [`ToolFailureKind`] wins, and then the later call.
-    pub failure: Option<(bool, FailedCall)>,
+    pub most_telling_failure: Option<(bool, FailedCall)>,
     /// The calls that failed and did not succeed later, oldest first.
-    pub lasting: Vec<FailedCall>,
+    pub lasting_failures: Vec<FailedCall>,
     pending: VecDeque<PendingCall>,
 }
 
 impl ToolCounter {
+    /// Counts a call, and keeps it until its result arrives. If too many await a result, the oldest is dropped.
     pub(super) fn record_call(&mut self, call: ToolCall<'_>) {
         let ToolCall { id, tool, kind, .. } = call;
         if self.pending.len() == MAX_PENDING {
@@ -186,26 +190,34 @@ impl ToolCounter {
             self.counts.all.total = self.counts.all.total.saturating_add(1);
             return;
         };
-        self.counts.shell_has_answered |= call.kind == ToolKind::Shell && !output.trim().is_empty();
-        self.forget_failure(call);
+        self.counts.shell_has_printed_output |= call.kind == ToolKind::Shell && !output.trim().is_empty();
+        self.remove_lasting_failure(call);
     }
 
     /// Adds a call to the list of lasting failures, without changing the counts.
-    pub(super) fn remember_failure(&mut self, call: PendingCall, end: ToolEnd, failure: ToolFailureKind, output: &str) {
-        self.forget_failure(&call);
-        if self.lasting.len() == MAX_LASTING {
-            self.lasting.remove(0);
+    pub(super) fn add_lasting_failure(
+        &mut self,
+        call: PendingCall,
+        end: ToolEnd,
+        failure: ToolFailureKind,
+        output: &str,
+    ) {
+        self.remove_lasting_failure(&call);
+        if self.lasting_failures.len() == MAX_LASTING {
+            self.lasting_failures.remove(0);
         }
 
         let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
         let PendingCall { tool, argument, .. } = call;
-        self.lasting.push(FailedCall { tool, argument, exit_status, output: output.into(), failure });
+        self.lasting_failures.push(FailedCall { tool, argument, exit_status, output: output.into(), kind: failure });
     }
 
-    fn forget_failure(&mut self, call: &PendingCall) {
-        self.lasting.retain(|failed| failed.tool != call.tool || failed.argument != call.argument);
+    fn remove_lasting_failure(&mut self, call: &PendingCall) {
+        self.lasting_failures.retain(|failed| failed.tool != call.tool || failed.argument != call.argument);
     }
 
+    /// Counts a failed call, and keeps it as the most telling failure unless an earlier one ranks higher. A call that
+    /// cannot show whether tools work is ignored.
     pub(super) fn record_failure(&mut self, call: PendingCall, end: ToolEnd, failure: ToolFailureKind, output: &str) {
         if call.kind == ToolKind::Inconclusive {
             return;
@@ -213,14 +225,15 @@ impl ToolCounter {
         self.update_counts(call.kind, |calls| calls.add_failure(failure));
 
         let is_shell = call.kind == ToolKind::Shell;
-        self.remember_failure(call, end, failure, output);
+        self.add_lasting_failure(call, end, failure, output);
 
         let rank = (is_shell, failure);
-        if self.failure.as_ref().is_none_or(|(was_shell, kept)| rank >= (*was_shell, kept.failure)) {
-            self.failure = self.lasting.last().map(|call| (is_shell, call.clone()));
+        if self.most_telling_failure.as_ref().is_none_or(|(was_shell, kept)| rank >= (*was_shell, kept.kind)) {
+            self.most_telling_failure = self.lasting_failures.last().map(|call| (is_shell, call.clone()));
         }
     }
 
+    /// Applies `change` to each set of counts to which a call of this `kind` belongs.
     fn update_counts(&mut self, kind: ToolKind, change: impl Fn(&mut CallCounts)) {
         if kind != ToolKind::Inconclusive {
             change(&mut self.counts.all);

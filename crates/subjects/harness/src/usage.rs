@@ -91,6 +91,7 @@ impl TokenUsage {
             return None;
         }
 
+        // Adds up one count over all blocks. `names` are the names that the CLIs have for that count.
         let sum = |names: &[&str]| -> u64 {
             let counts = blocks.iter().filter_map(|block| names.iter().find_map(|name| block[name].as_u64()));
             counts.filter(|count| *count <= u64::from(MAX_REPORTED)).sum()
@@ -102,9 +103,9 @@ impl TokenUsage {
         // `input` must exclude cached tokens. Two formats already do: Anthropic's, recognised by
         // `cache_creation_input_tokens`, and the `agy` CLI's, recognised by `cache_read_tokens`. For all others,
         // subtract them.
-        let disjoint =
+        let input_excludes_cache =
             ["cache_creation_input_tokens", "cache_read_tokens"].iter().any(|name| event["usage"][name].is_number());
-        let input = if disjoint { input } else { input.saturating_sub(cache_read + cache_write) };
+        let input = if input_excludes_cache { input } else { input.saturating_sub(cache_read + cache_write) };
 
         // gemini's thoughts are part of the total, but not of the output.
         let rest_of_total = sum(&["total_tokens", "total"]).saturating_sub(input + cache_read + cache_write);
@@ -113,6 +114,7 @@ impl TokenUsage {
     }
 }
 
+/// Reads a count of tokens. A missing or implausibly large one counts as 0.
 fn parse_token_count(value: &Value) -> u64 {
     value.as_u64().filter(|count| *count <= u64::from(MAX_REPORTED)).unwrap_or(0)
 }
@@ -126,24 +128,24 @@ fn parse_cost(value: &Value) -> Option<f64> {
 pub(super) struct UsageMeter {
     spent: RunSpending,
     /// The latest messages by their id. claude repeats a message's usage with each of its parts.
-    recent: VecDeque<(String, TokenUsage)>,
+    recent_messages: VecDeque<(String, TokenUsage)>,
     /// claude's estimate of its thinking tokens since the last result. It is needed because a message reports only the
     /// output tokens that were known when the message began.
-    estimated_thoughts: u64,
+    estimated_thinking_tokens: u64,
     /// Whether the API has been seen to leave grok's reasoning out of the output. No field says so.
-    is_reasoning_apart: bool,
+    output_excludes_reasoning: bool,
 }
 
 impl UsageMeter {
-    pub fn record_thoughts(&mut self, event: &Value) {
-        self.estimated_thoughts =
-            self.estimated_thoughts.saturating_add(parse_token_count(&event["estimated_tokens_delta"]));
+    pub fn record_thinking_tokens(&mut self, event: &Value) {
+        self.estimated_thinking_tokens =
+            self.estimated_thinking_tokens.saturating_add(parse_token_count(&event["estimated_tokens_delta"]));
     }
 
     /// Counts the usage that grok prints after each request.
     pub fn record_request(&mut self, event: &Value) {
         if let Some(usage) = self.usage_with_reasoning(event) {
-            self.spent.unpriced = Some(self.spent.unpriced.unwrap_or_default().plus_tokens(usage));
+            self.spent.unpriced_usage = Some(self.spent.unpriced_usage.unwrap_or_default().plus_tokens(usage));
         }
     }
 
@@ -154,8 +156,8 @@ impl UsageMeter {
         let output = parse_token_count(&event["usage"]["output_tokens"]);
         let reasoning = parse_token_count(&event["usage"]["reasoning_tokens"]);
 
-        self.is_reasoning_apart |= reasoning > output;
-        if !self.is_reasoning_apart {
+        self.output_excludes_reasoning |= reasoning > output;
+        if !self.output_excludes_reasoning {
             return Some(usage);
         }
         Some(TokenUsage { output: usage.output.max(output + reasoning), ..usage })
@@ -165,22 +167,22 @@ impl UsageMeter {
     pub fn record_message(&mut self, message: &Value) {
         let Some(usage) = TokenUsage::from_event(message) else { return };
         let id = message["id"].as_str();
-        let position = self.recent.iter().position(|(known, _)| Some(known.as_str()) == id);
-        let earlier = position.and_then(|at| self.recent.remove(at));
+        let position = self.recent_messages.iter().position(|(known, _)| Some(known.as_str()) == id);
+        let earlier = position.and_then(|at| self.recent_messages.remove(at));
 
         // A gateway may give all messages one id, but each request has more input than the last.
         let is_same_request = |known: TokenUsage| TokenUsage { output: known.output, ..usage } == known;
-        let more = match earlier {
+        let new_tokens = match earlier {
             Some((_, known)) if is_same_request(known) => {
                 TokenUsage { output: usage.output.saturating_sub(known.output), ..TokenUsage::default() }
             }
             _ => usage,
         };
-        self.spent.unpriced = Some(self.spent.unpriced.unwrap_or_default().plus_tokens(more));
+        self.spent.unpriced_usage = Some(self.spent.unpriced_usage.unwrap_or_default().plus_tokens(new_tokens));
 
-        self.recent.extend(id.map(|id| (id.to_owned(), usage)));
-        if self.recent.len() > RECENT_MESSAGES {
-            self.recent.pop_front();
+        self.recent_messages.extend(id.map(|id| (id.to_owned(), usage)));
+        if self.recent_messages.len() > RECENT_MESSAGES {
+            self.recent_messages.pop_front();
         }
     }
 
@@ -192,30 +194,32 @@ impl UsageMeter {
 
         let itemised = TokenUsage::from_model_table(&result["model_usage_since_last_result"]);
         // After an internal error, a result can have only zeros.
-        let is_complete =
-            |usage: &TokenUsage| spent.unpriced.is_none() || usage.total_tokens() > 0 || usage.cost_usd > Some(0.0);
+        let is_complete = |usage: &TokenUsage| {
+            spent.unpriced_usage.is_none() || usage.total_tokens() > 0 || usage.cost_usd > Some(0.0)
+        };
         let Some(usage) = itemised.or(total).filter(is_complete) else { return };
 
         spent.is_itemised = itemised.is_some();
         // An itemised result covers only the time since the previous result. Any other result replaces the previous
         // one.
-        let earlier = if spent.is_itemised { spent.reported.unwrap_or_default() } else { TokenUsage::default() };
-        spent.reported = Some(earlier.plus(usage));
-        spent.by_model = TokenUsage::from_model_table(&result["modelUsage"]).unwrap_or_default();
-        spent.streamed = spent.streamed.plus_tokens(spent.unpriced.take().unwrap_or_default());
-        self.estimated_thoughts = 0;
+        let earlier = if spent.is_itemised { spent.reported_usage.unwrap_or_default() } else { TokenUsage::default() };
+        spent.reported_usage = Some(earlier.plus(usage));
+        spent.usage_by_model = TokenUsage::from_model_table(&result["modelUsage"]).unwrap_or_default();
+        spent.streamed_usage = spent.streamed_usage.plus_tokens(spent.unpriced_usage.take().unwrap_or_default());
+        self.estimated_thinking_tokens = 0;
     }
 
     pub fn usage(&self) -> Option<TokenUsage> {
         self.spending().usage()
     }
 
+    /// The run's tokens and cost so far, including claude's estimate of the thinking tokens since its last result.
     pub fn spending(&self) -> RunSpending {
         let mut spent = self.spent.clone();
-        if self.estimated_thoughts > 0 {
-            let unpriced = spent.unpriced.get_or_insert_default();
+        if self.estimated_thinking_tokens > 0 {
+            let unpriced = spent.unpriced_usage.get_or_insert_default();
             // A gateway may put the whole count into the messages.
-            unpriced.output = unpriced.output.max(self.estimated_thoughts);
+            unpriced.output = unpriced.output.max(self.estimated_thinking_tokens);
         }
         spent
     }

@@ -74,18 +74,18 @@ pub(super) struct WorkEvidence {
     /// True while the model has made no tool call after `answer`.
     pub answer_is_final: bool,
     /// Whether the latest event began a tool call.
-    pub awaits_result: bool,
+    pub awaits_tool_result: bool,
     pub open_calls: OpenCalls,
     /// Whether the last call was of a tool with which the model may end its turn.
     has_closing_call: bool,
     /// Whether the output streams each message and tool call, not only a result.
-    streamed: bool,
+    is_streamed: bool,
     /// The number of messages, message pieces and tool calls so far.
     pub model_events: u64,
     tools: ToolTally,
     result: LastResult,
     /// The lock files that tools complained about.
-    pub locks: Vec<String>,
+    pub lock_paths: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -93,16 +93,16 @@ struct ToolTally {
     calls: u32,
     /// The number of tool calls according to the CLI's result event.
     reported_calls: Option<u32>,
-    ended: u32,
+    ended_calls: u32,
     /// The number of tool calls, such as to-do list updates, that do not show whether the model can run commands or
     /// read files.
-    inconclusive: u32,
+    inconclusive_calls: u32,
     /// The number of inconclusive calls that only organise the conversation.
-    planning: u32,
-    not_started: u32,
+    planning_calls: u32,
+    not_started_calls: u32,
     start_error: String,
-    denied: u32,
-    denial: String,
+    denied_calls: u32,
+    last_denial: String,
     last_was_denied: bool,
     counter: ToolCounter,
     /// The last error of Codex's tool router that names no refused command.
@@ -122,34 +122,34 @@ struct LastResult {
 impl WorkEvidence {
     /// Records the activities in one event of the CLI's output. The final result event is handled separately.
     pub fn record(&mut self, format: EventFormat, activities: Vec<Activity<'_>>) {
-        self.streamed = true;
+        self.is_streamed = true;
 
         for activity in activities {
             match activity {
-                Activity::Message(text) | Activity::Piece(text) if is_blank(text) && !self.answer_is_final => {}
+                Activity::Message(text) | Activity::MessagePiece(text) if is_blank(text) && !self.answer_is_final => {}
                 Activity::Message(text) if is_blank(text) => {}
-                Activity::Piece(text) if self.answer_is_final => {
+                Activity::MessagePiece(text) if self.answer_is_final => {
                     if self.answer.len() < MAX_ANSWER {
                         self.answer.push_str(text);
                     }
-                    self.awaits_result = false;
+                    self.awaits_tool_result = false;
                     self.model_events += 1;
                 }
-                Activity::Message(text) | Activity::Piece(text) => {
+                Activity::Message(text) | Activity::MessagePiece(text) => {
                     self.set_answer(text);
                     self.model_events += 1;
                 }
-                Activity::Unread => {
-                    self.awaits_result = false;
+                Activity::OversizedMessage => {
+                    self.awaits_tool_result = false;
                     self.model_events += 1;
                 }
                 Activity::ToolCall(call) => self.record_call(call),
                 Activity::ToolStarted(call) => {
-                    self.awaits_result = true;
+                    self.awaits_tool_result = true;
                     self.open_calls.begin(call);
                 }
-                Activity::UnreadResult => {
-                    self.awaits_result = false;
+                Activity::OversizedResult => {
+                    self.awaits_tool_result = false;
                     self.open_calls.end_latest();
                 }
                 Activity::OffersShell(is_offered) => self.tools.counter.counts.lacks_shell = !is_offered,
@@ -158,25 +158,28 @@ impl WorkEvidence {
         }
     }
 
+    /// Counts a tool call. The model's last message is then no longer its final answer.
     fn record_call(&mut self, call: ToolCall<'_>) {
         let is_inconclusive = call.kind == ToolKind::Inconclusive;
         self.tools.counter.record_call(call);
         self.open_calls.begin(call);
         self.tools.calls = self.tools.calls.saturating_add(1);
-        self.tools.inconclusive = self.tools.inconclusive.saturating_add(is_inconclusive.into());
-        self.tools.planning = self.tools.planning.saturating_add(call.is_planning_only().into());
+        self.tools.inconclusive_calls = self.tools.inconclusive_calls.saturating_add(is_inconclusive.into());
+        self.tools.planning_calls = self.tools.planning_calls.saturating_add(call.is_planning_only().into());
 
         self.answer_is_final = false;
-        self.awaits_result = !is_inconclusive;
+        self.awaits_tool_result = !is_inconclusive;
         self.has_closing_call = call.may_end_turn();
         self.model_events += 1;
     }
 
+    /// Records the result of the tool call `id`: whether it worked, failed, was denied or could not start. Also
+    /// collects the lock files that its output complains about.
     fn record_tool_end(&mut self, format: EventFormat, id: &str, end: ToolEnd, output: &str) {
-        self.awaits_result = false;
+        self.awaits_tool_result = false;
         self.open_calls.end(id);
-        let start = zeta_bft_untrusted::truncate_at_word(output, MAX_TOOL_ERROR);
-        let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
+        let output_head = zeta_bft_untrusted::truncate_at_word(output, MAX_TOOL_ERROR);
+        let end = if end == ToolEnd::Failed && DENIED.is_match(output_head) { ToolEnd::Denied } else { end };
 
         let call = self.tools.counter.take_pending(id);
         let is_shell = call.as_ref().is_some_and(|call| call.kind == ToolKind::Shell);
@@ -184,25 +187,30 @@ impl WorkEvidence {
             self.tools.counter.record_success(call.as_ref(), output);
             if let Some(call) = call
                 && is_shell
-                && hides_failure(format, output)
+                && output_shows_unreported_failure(format, output)
             {
-                self.tools.counter.remember_failure(call, end, ToolFailureKind::Ran, output);
+                self.tools.counter.add_lasting_failure(call, end, ToolFailureKind::RanAndFailed, output);
             }
         } else if let Some(call) = call {
-            self.tools.counter.record_failure(call, end, classify_call_failure(format, is_shell, end, start), output);
+            self.tools.counter.record_failure(
+                call,
+                end,
+                classify_call_failure(format, is_shell, end, output_head),
+                output,
+            );
         }
 
         // Also search the output of a successful command, because a pipeline can hide a failure, and Gemini CLI rarely
         // reports one.
         if is_shell || end != ToolEnd::Succeeded {
-            locks::collect_lock_paths(output, &mut self.locks);
+            locks::collect_lock_paths(output, &mut self.lock_paths);
         }
 
         match end {
             ToolEnd::Succeeded => self.tools.record_end(),
-            ToolEnd::Failed if is_shell => self.tools.record_failure(start, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
-            ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.record_failure(start, &[&NOT_STARTED]),
-            ToolEnd::Denied => self.tools.record_denial(start),
+            ToolEnd::Failed if is_shell => self.tools.record_failure(output_head, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
+            ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.record_failure(output_head, &[&NOT_STARTED]),
+            ToolEnd::Denied => self.tools.record_denial(output_head),
         }
     }
 
@@ -223,7 +231,7 @@ impl WorkEvidence {
             argument: String::new(),
             exit_status: None,
             output: error.to_owned(),
-            failure,
+            kind: failure,
         });
     }
 
@@ -265,9 +273,9 @@ impl WorkEvidence {
 
         let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         self.tools.reported_calls = summary.tool_calls.map(count);
-        if let Some(tool) = summary.denied.last() {
-            self.tools.denied = self.tools.denied.max(count(summary.denied.len() as u64));
-            (*tool).clone_into(&mut self.tools.denial);
+        if let Some(tool) = summary.denied_tools.last() {
+            self.tools.denied_calls = self.tools.denied_calls.max(count(summary.denied_tools.len() as u64));
+            (*tool).clone_into(&mut self.tools.last_denial);
             // For the agy CLI, a denied call in the result means that the denial ended the turn. This holds even if an
             // earlier event showed that call as done.
             self.tools.last_was_denied |= format == EventFormat::Agy;
@@ -287,12 +295,12 @@ impl WorkEvidence {
     fn set_answer(&mut self, text: &str) {
         text.clone_into(&mut self.answer);
         self.answer_is_final = true;
-        self.awaits_result = false;
+        self.awaits_tool_result = false;
     }
 
     /// The number of tool calls, as seen or as reported, whichever is higher. `None` if the output has neither.
     pub fn tool_calls(&self) -> Option<u32> {
-        if !self.streamed {
+        if !self.is_streamed {
             return self.tools.reported_calls;
         }
 
@@ -300,40 +308,44 @@ impl WorkEvidence {
         Some(seen.max(self.tools.reported_calls.unwrap_or(0)))
     }
 
+    /// The counts of tool calls. If Codex's tool router failed and no call was seen, that counts as one failed call.
     pub(super) fn tool_use(&self) -> ToolUse {
         let mut counts = self.tools.counter.counts;
         if let Some(call) = self.router_failure() {
             counts.all.total = 1;
-            counts.all.add_failure(call.failure);
+            counts.all.add_failure(call.kind);
         }
         counts
     }
 
+    /// The failed call that best explains a problem, or else the failure of Codex's tool router.
     pub(super) fn failed_call(&self) -> Option<&FailedCall> {
-        match &self.tools.counter.failure {
+        match &self.tools.counter.most_telling_failure {
             Some((_, call)) => Some(call),
             None => self.router_failure(),
         }
     }
 
     pub(super) fn lasting_failures(&self) -> &[FailedCall] {
-        &self.tools.counter.lasting
+        &self.tools.counter.lasting_failures
     }
 
-    pub(super) fn has_made_no_call(&self) -> bool {
-        self.tool_calls() == Some(self.tools.planning)
+    /// Whether the number of tool calls is known, and all of them only organised the conversation.
+    pub(super) fn has_made_no_tool_call(&self) -> bool {
+        self.tool_calls() == Some(self.tools.planning_calls)
     }
 
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
-    pub fn shortfall(&self, format: EventFormat) -> Option<WorkShortfall<'_>> {
+    pub fn find_shortfall(&self, format: EventFormat) -> Option<WorkShortfall<'_>> {
         let Self { tools, result, .. } = self;
         if result.model_not_run && self.model_events == 0 {
             return Some(WorkShortfall::ModelNotRun(&self.answer));
         }
 
-        let attempts = tools.calls.max(tools.ended).max(tools.reported_calls.unwrap_or(0));
-        let none_ran = attempts <= tools.inconclusive.saturating_add(tools.not_started).saturating_add(tools.denied);
-        if none_ran && tools.not_started > 0 {
+        let attempts = tools.calls.max(tools.ended_calls).max(tools.reported_calls.unwrap_or(0));
+        let none_ran = attempts
+            <= tools.inconclusive_calls.saturating_add(tools.not_started_calls).saturating_add(tools.denied_calls);
+        if none_ran && tools.not_started_calls > 0 {
             return Some(WorkShortfall::ToolsNotStarted(&tools.start_error));
         }
 
@@ -346,12 +358,12 @@ impl WorkEvidence {
             return Some(WorkShortfall::ToolsNotStarted(error));
         }
 
-        if let Some(call) = self.router_failure().filter(|call| call.failure == ToolFailureKind::NotStarted) {
+        if let Some(call) = self.router_failure().filter(|call| call.kind == ToolFailureKind::NotStarted) {
             return Some(WorkShortfall::ToolsNotStarted(&call.output));
         }
 
-        if !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied) {
-            return Some(WorkShortfall::Denied(&tools.denial));
+        if !self.answer_is_final && tools.denied_calls > 0 && (none_ran || tools.last_was_denied) {
+            return Some(WorkShortfall::Denied(&tools.last_denial));
         }
 
         let stop_reason = result.stop_reason.to_ascii_lowercase().replace('_', "");
@@ -365,61 +377,62 @@ impl WorkEvidence {
         }
 
         let stopped_for_tool = matches!(stop_reason.as_str(), "tooluse" | "toolcalls") && !self.answer_is_final;
-        if (self.awaits_result || stopped_for_tool) && !self.has_closing_call && !result.has_structured_answer {
+        if (self.awaits_tool_result || stopped_for_tool) && !self.has_closing_call && !result.has_structured_answer {
             return Some(WorkShortfall::Interrupted);
         }
 
         let shows_work = self.model_events > 0 || attempts > 0 || !self.answer.is_empty();
         // If the CLI streams no events, an empty answer does not prove that the model did nothing. Assume that it
         // worked if the result reports output tokens, or has no answer, stop reason or counts to judge by.
-        let may_hide_work = !self.streamed && (result.has_output_tokens || !result.has_details);
+        let may_hide_work = !self.is_streamed && (result.has_output_tokens || !result.has_details);
         if shows_work || may_hide_work { None } else { Some(WorkShortfall::NoOutput) }
     }
 }
 
 impl ToolTally {
     fn record_end(&mut self) {
-        self.ended = self.ended.saturating_add(1);
+        self.ended_calls = self.ended_calls.saturating_add(1);
         self.last_was_denied = false;
     }
 
-    /// Records a failed call. It counts as not started if `start`, the start of its output, matches a `start_errors`
-    /// pattern.
-    fn record_failure(&mut self, start: &str, start_errors: &[&Pattern]) {
+    /// Records a failed call. It counts as not started if one of `not_started_patterns` matches its output.
+    fn record_failure(&mut self, output_head: &str, not_started_patterns: &[&Pattern]) {
         self.record_end();
-        if let Some(error) = start_errors.iter().find_map(|pattern| pattern.first_capture(start)) {
-            self.not_started = self.not_started.saturating_add(1);
+        if let Some(error) = not_started_patterns.iter().find_map(|pattern| pattern.first_capture(output_head)) {
+            self.not_started_calls = self.not_started_calls.saturating_add(1);
             error.clone_into(&mut self.start_error);
         }
     }
 
     fn record_denial(&mut self, message: &str) {
         self.record_end();
-        self.denied = self.denied.saturating_add(1);
+        self.denied_calls = self.denied_calls.saturating_add(1);
         self.last_was_denied = true;
-        message.lines().next().unwrap_or_default().clone_into(&mut self.denial);
+        message.lines().next().unwrap_or_default().clone_into(&mut self.last_denial);
     }
 }
 
 /// Whether a command that is reported as a success has probably failed. gemini gives no exit status if there is output.
-fn hides_failure(format: EventFormat, output: &str) -> bool {
+fn output_shows_unreported_failure(format: EventFormat, output: &str) -> bool {
     format == EventFormat::Gemini
         && output.lines().any(|line| ERROR_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
 }
 
-/// Why a call that did not succeed failed. `start` is the start of its output.
-fn classify_call_failure(format: EventFormat, is_shell: bool, end: ToolEnd, start: &str) -> ToolFailureKind {
-    match end {
-        ToolEnd::Denied => ToolFailureKind::Denied,
-        ToolEnd::Failed if HOOK.is_match(start) => ToolFailureKind::Denied,
-        ToolEnd::Exited(status) if CANNOT_RUN.contains(&status) => ToolFailureKind::NotStarted,
-        _ if NOT_STARTED.is_match(start) => ToolFailureKind::NotStarted,
-        // A command that ran has an exit status, unless it was stopped at its time limit. agy reports none.
-        ToolEnd::Failed if is_shell && format != EventFormat::Agy && !start.to_ascii_lowercase().contains("time") => {
-            ToolFailureKind::NotStarted
-        }
-        _ => ToolFailureKind::Ran,
+/// Decides whether a failed tool call was denied, could not start, or ran and failed.
+fn classify_call_failure(format: EventFormat, is_shell: bool, end: ToolEnd, output_head: &str) -> ToolFailureKind {
+    if end == ToolEnd::Denied || (end == ToolEnd::Failed && HOOK.is_match(output_head)) {
+        return ToolFailureKind::Denied;
     }
+
+    let shell_cannot_run_it = matches!(end, ToolEnd::Exited(status) if CANNOT_RUN.contains(&status));
+    if shell_cannot_run_it || NOT_STARTED.is_match(output_head) {
+        return ToolFailureKind::NotStarted;
+    }
+
+    // A command that ran has an exit status, unless it was stopped at its time limit. agy reports none.
+    let lacks_exit_status = is_shell && end == ToolEnd::Failed && format != EventFormat::Agy;
+    let may_have_timed_out = output_head.to_ascii_lowercase().contains("time");
+    if lacks_exit_status && !may_have_timed_out { ToolFailureKind::NotStarted } else { ToolFailureKind::RanAndFailed }
 }
 
 /// Finds a sandbox error that the model quotes in `text`. Call this only if the model ran no tool. With a tool, it

@@ -23,7 +23,8 @@ pub(super) enum ToolEvidence {
     Unknown,
 }
 
-/// Updates the persona's history with the tool calls of one tick, and returns what they show about its tools.
+/// Updates the persona's history with the tool calls of one tick, and returns what they show about its tools. If the
+/// CLI itself failed, only calls that ran count as evidence.
 pub(super) fn record_tick(
     persona: &mut PersonaHistory,
     cli: Option<&CliHistory>,
@@ -32,7 +33,11 @@ pub(super) fn record_tick(
 ) -> ToolEvidence {
     reset_on_new_task(persona, &tick.task.digest);
     let tools = assess_tools(persona, cli, tick, run);
-    let is_good = run.reading.fault.is_none();
+    let cli_succeeded = run.classification.fault.is_none();
+
+    if !cli_succeeded && tools != ToolEvidence::Ran {
+        return ToolEvidence::Unknown;
+    }
 
     match tools {
         ToolEvidence::Ran => {
@@ -43,7 +48,6 @@ pub(super) fn record_tick(
             persona.failed_ticks = 0;
             persona.failure = None;
         }
-        _ if !is_good => return ToolEvidence::Unknown,
         ToolEvidence::CannotRun if persona.has_worked => {
             persona.failed_ticks = persona.failed_ticks.saturating_add(1).min(FAILED_TICKS);
             persona.failure = Some(describe_tool_failure(run));
@@ -58,21 +62,23 @@ pub(super) fn record_tick(
     persona.ticks_without_call = 0;
     if tools == ToolEvidence::Ran && run.tools.all.any_worked() {
         persona.without_success = None;
-    } else if is_good && !tick.task.is_report {
+    } else if cli_succeeded && !tick.task.is_report {
         count_tick_without_success(persona, tick, run);
     }
     tools
 }
 
 /// Forgets what is known about calls if the persona has been given another task.
-fn reset_on_new_task(persona: &mut PersonaHistory, task: &str) {
-    if !persona.task.is_empty() && persona.task != task {
+fn reset_on_new_task(persona: &mut PersonaHistory, task_digest: &str) {
+    if !persona.task.is_empty() && persona.task != task_digest {
         *persona = PersonaHistory { has_answered: persona.has_answered, ..PersonaHistory::default() };
     }
-    task.clone_into(&mut persona.task);
+    task_digest.clone_into(&mut persona.task);
 }
 
 /// Decides whether the tick's calls ran. A shell that the persona needs but cannot use outweighs other tools that ran.
+/// A shell that is refused or turned off may be the operator's choice, so it counts as unusable only after the
+/// persona's own change of its settings or, if refused, an untested update.
 fn assess_tools(
     persona: &PersonaHistory,
     cli: Option<&CliHistory>,
@@ -83,12 +89,12 @@ fn assess_tools(
     let settings = &tick.settings;
     let is_untested_update = cli.is_some_and(CliHistory::is_on_trial) && !persona.calls_have_run_with(run.program, cli);
 
-    let is_dead = run.shell_error.is_some() || (shell.none_ran() && shell.denied == 0);
-    let is_refused = shell.none_ran() && (settings.has_own_change || is_untested_update);
-    let is_withdrawn = shell.total == 0 && (lacks_shell || settings.turns_shell_off) && settings.has_own_change;
+    let is_shell_broken = run.shell_error.is_some() || (shell.none_ran() && shell.denied == 0);
+    let is_shell_refused = shell.none_ran() && (settings.has_own_change || is_untested_update);
+    let is_shell_turned_off = shell.total == 0 && (lacks_shell || settings.turns_shell_off) && settings.has_own_change;
     let needs_shell = persona.shell_has_worked || (shell.total > 0 && shell.total == all.total);
 
-    let is_shell_unusable = is_dead || is_refused || is_withdrawn;
+    let is_shell_unusable = is_shell_broken || is_shell_refused || is_shell_turned_off;
 
     if all.none_ran() || (needs_shell && is_shell_unusable) {
         ToolEvidence::CannotRun
@@ -113,7 +119,8 @@ fn count_tick_without_call(persona: &mut PersonaHistory, tick: &TickObservation<
     }
 }
 
-/// Counts a good tick in which no call succeeded, and raises the warning once such ticks have gone on for long enough.
+/// Counts a good tick in which no call succeeded. Raises the warning after [`FAILED_TICKS`] such ticks, once they have
+/// gone on for an hour or if no call has ever run.
 fn count_tick_without_success(persona: &mut PersonaHistory, tick: &TickObservation<'_>, run: &CliRun<'_>) {
     let first = UnsuccessfulTicks { since_ms: tick.now_ms, ticks: 0, warning: None, latest: None };
     let series = persona.without_success.get_or_insert(first);

@@ -41,10 +41,12 @@ pub struct RepairAttempt {
 }
 
 impl RepairAttempt {
+    /// Whether enough ticks in a row have failed since the repair to show that it does not help now.
     pub const fn keeps_failing(self) -> bool {
         self.failures >= FAILURES_AFTER_REPAIR
     }
 
+    /// Whether ticks keep failing since the repair, and none has worked.
     pub const fn has_failed(self) -> bool {
         self.keeps_failing() && !self.helped
     }
@@ -88,6 +90,7 @@ impl CliHistory {
         self.is_update && self.good_ticks < GOOD_TICKS
     }
 
+    /// Counts a tick that worked: clears the recorded failures, and marks a rollback as having helped.
     pub(super) fn count_good_tick(&mut self) {
         self.good_ticks = self.good_ticks.saturating_add(1);
         self.is_failing = false;
@@ -156,12 +159,12 @@ pub(super) struct UnsuccessfulTicks {
 }
 
 impl PersonaHistory {
-    /// Imports whether `any` tool and the `shell` had worked, which release 0.3.0 stored only with the CLI's saved
-    /// copy. Does nothing once this history has recorded a tick.
-    pub fn import_legacy_tool_state(&mut self, any: bool, shell: bool) {
+    /// Imports whether any tool and the shell had worked, which release 0.3.0 stored only with the CLI's saved copy.
+    /// Does nothing once this history has recorded a tick.
+    pub fn import_legacy_tool_state(&mut self, any_tool_has_worked: bool, shell_has_worked: bool) {
         if self.task.is_empty() {
-            self.has_worked |= any;
-            self.shell_has_worked |= shell;
+            self.has_worked |= any_tool_has_worked;
+            self.shell_has_worked |= shell_has_worked;
         }
     }
 
@@ -180,22 +183,25 @@ impl PersonaHistory {
     }
 
     /// The warning about calls that do not succeed. A persona whose calls cannot run is paged for that instead.
-    pub fn calls_warning(&self) -> Option<FailedCallsNote> {
+    pub fn failed_calls_warning(&self) -> Option<FailedCallsNote> {
         if self.calls_keep_failing() {
             return None;
         }
         self.without_success.as_ref()?.warning.clone()
     }
 
-    /// Describes the calls of a persona that has made no progress for `ticks`, if none has succeeded lately.
-    pub fn cause_of_stall(&self, ticks: u32) -> Option<FailedCallsNote> {
+    /// For a persona that has made no progress for `stalled_ticks`, describes its failed calls. `None` unless no call
+    /// has succeeded in that many ticks, or in [`FAILED_TICKS`] if that is fewer.
+    pub fn failed_calls_behind_stall(&self, stalled_ticks: u32) -> Option<FailedCallsNote> {
         let series = self.without_success.as_ref()?;
-        if series.ticks < ticks.min(FAILED_TICKS) {
+        if series.ticks < stalled_ticks.min(FAILED_TICKS) {
             return None;
         }
         series.latest.clone()
     }
 
+    /// Whether the calls of [`FAILED_TICKS`] ticks in a row could not run, at least one of them since this process
+    /// started.
     pub(super) const fn calls_keep_failing(&self) -> bool {
         self.failure.is_some() && self.failed_ticks >= FAILED_TICKS
     }

@@ -20,7 +20,7 @@ mod tests;
 mod verdict;
 
 pub use history::{CliHistory, GOOD_TICKS, JudgeHistory, PersonaHistory, RepairAttempt};
-pub use observed::{CliRun, PersonaTask, SettingsEvidence, SettingsFacts, SettingsRemedy, TickObservation};
+pub use observed::{CliRun, CliSettingsState, PersonaTask, SettingsEvidence, SettingsRemedy, TickObservation};
 pub use verdict::{FailureWeight, TickVerdict};
 
 use calls::ToolEvidence;
@@ -56,28 +56,33 @@ enum TickSymptom {
     /// A failure that a release or settings can cause, with its reason if it is reported as BROKEN.
     Fails(Reason),
     /// A failure with an outside cause, such as a quota.
-    IsBlocked,
+    Blocked,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TickFailureCause {
     Obstacle(TickObstacle),
-    Damage(SettingsRemedy),
+    DamagedSettings(SettingsRemedy),
     Update(Reason),
-    OwnChange(SettingsRemedy),
+    OwnSettingsChange(SettingsRemedy),
     Unknown,
 }
 
-/// Whether the state of the settings allows the model to be started. If not, call [`judge_tick`] without a run.
-pub fn may_start_model(history: &PersonaHistory, settings: &SettingsFacts) -> bool {
+/// Whether the state of the settings allows the model to be started. It does not if their damage lifts a restriction in
+/// act mode, or if they can be restored and no tick has reported that yet. Then call [`judge_tick`] without a run.
+pub fn may_start_model(history: &PersonaHistory, settings: &CliSettingsState) -> bool {
     let has_unreported_damage = settings.damage == Some(SettingsRemedy::Restorable) && !history.has_reported_damage;
-    !settings.is_halted && !has_unreported_damage
+    !settings.blocks_model_start && !has_unreported_damage
 }
 
 /// Makes the next tick run at once if this tick left damaged `settings` behind. That tick reports the damage, and
 /// starts no model. This is separate from [`judge_tick`], because the settings can be checked only once the copies are
 /// saved.
-pub fn hasten_if_damaged(verdict: TickVerdict, history: &PersonaHistory, settings: &SettingsFacts) -> TickVerdict {
+pub fn schedule_now_if_settings_damaged(
+    verdict: TickVerdict,
+    history: &PersonaHistory,
+    settings: &CliSettingsState,
+) -> TickVerdict {
     if may_start_model(history, settings) || verdict.obstacle == Some(TickObstacle::WorkingDir) {
         return verdict;
     }
@@ -91,22 +96,22 @@ pub fn judge_tick(history: &JudgeHistory, tick: &TickObservation<'_>) -> (TickVe
         Some(run) => TickUnderReview { before: history, tick, run }.judge(&mut next),
         None => TickVerdict::for_damaged_settings(
             tick.settings.damage.unwrap_or(SettingsRemedy::NeedsOperator),
-            tick.settings.note.clone(),
+            tick.settings.damage_description.clone(),
         ),
     };
 
-    next.persona.last_tick_failed = verdict.reading.fault.is_some();
-    next.persona.has_reported_damage = verdict.is_about_damage;
+    next.persona.last_tick_failed = verdict.classification.fault.is_some();
+    next.persona.has_reported_damage = verdict.reports_damaged_settings;
 
-    let is_pending = verdict.standing == FailureWeight::Unconfirmed || (tick.is_installing && next.cli.is_none());
-    let is_logged_out = verdict.reading.reason == Reason::Auth;
+    let is_unconfirmed = verdict.weight == FailureWeight::Unconfirmed || (tick.is_installing && next.cli.is_none());
+    let is_logged_out = verdict.classification.reason == Reason::Auth;
     // The time for a first login begins once the CLI is installed.
     let begins_first_login = is_logged_out && history.persona.is_being_set_up;
     let since_ms = match history.persona.unconfirmed_since_ms {
         Some(since_ms) if !begins_first_login => since_ms,
         _ => tick.now_ms,
     };
-    next.persona.unconfirmed_since_ms = is_pending.then_some(since_ms);
+    next.persona.unconfirmed_since_ms = is_unconfirmed.then_some(since_ms);
     next.persona.is_being_set_up = !next.persona.has_answered && next.persona.last_tick_failed && !is_logged_out;
     (verdict, next)
 }
@@ -119,7 +124,8 @@ struct TickUnderReview<'a> {
 }
 
 impl TickUnderReview<'_> {
-    /// Returns the verdict, and records the tick in `next`.
+    /// Returns the verdict, and records the tick in `next`. After a tick that works, the verdict also says whether the
+    /// CLI and its settings become the good copies. A failure during an installation is left out of the history.
     fn judge(&self, next: &mut JudgeHistory) -> TickVerdict {
         let tools = calls::record_tick(&mut next.persona, self.before.cli.as_ref(), self.tick, self.run);
         let symptom = self.symptom(tools, &next.persona);
@@ -142,24 +148,39 @@ impl TickUnderReview<'_> {
         verdict
     }
 
+    /// What the tick shows. A failure of the CLI decides by itself. After a reported success, it depends on whether
+    /// tool calls that once ran have stopped running.
     fn symptom(&self, tools: ToolEvidence, persona: &PersonaHistory) -> TickSymptom {
-        let has_unproven_repair = self.before.has_unproven_repair();
-        let update_fails = self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
-
-        match (self.run.evidence(), tools) {
-            (RunEvidence::Suspect(reason), _) => TickSymptom::Fails(reason),
-            (RunEvidence::Unrelated, _) => TickSymptom::IsBlocked,
-            _ if self.run.ends_at_cost_limit => TickSymptom::Untested,
-            _ if !persona.has_worked || persona.failed_ticks == 0 => TickSymptom::Works,
-            (_, ToolEvidence::CannotRun) => TickSymptom::CallsCannotRun,
-            // Only a failed call can show that a repair did not help.
-            _ if has_unproven_repair => TickSymptom::Untested,
-            _ if persona.calls_keep_failing() => TickSymptom::CallsCannotRun,
-            _ if update_fails => TickSymptom::Untested,
-            _ => TickSymptom::Works,
+        match self.run.evidence() {
+            RunEvidence::Suspect(reason) => return TickSymptom::Fails(reason),
+            RunEvidence::Unrelated => return TickSymptom::Blocked,
+            RunEvidence::Good => {}
         }
+        if self.run.ends_at_cost_limit {
+            return TickSymptom::Untested;
+        }
+
+        let calls_have_stopped_running = persona.has_worked && persona.failed_ticks > 0;
+        if !calls_have_stopped_running {
+            return TickSymptom::Works;
+        }
+        if tools == ToolEvidence::CannotRun {
+            return TickSymptom::CallsCannotRun;
+        }
+
+        // This tick made no call, and only a failed call can show that a repair did not help.
+        if self.before.has_unproven_repair() {
+            return TickSymptom::Untested;
+        }
+        if persona.calls_keep_failing() {
+            return TickSymptom::CallsCannotRun;
+        }
+        let update_fails = self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
+        if update_fails { TickSymptom::Untested } else { TickSymptom::Works }
     }
 
+    /// Whether the tick failed while the CLI was being installed. Settings that are damaged and can be restored come
+    /// first as the explanation.
     fn is_caused_by_installer(&self, symptom: TickSymptom) -> bool {
         self.tick.is_installing
             && matches!(symptom, TickSymptom::Fails(_) | TickSymptom::CallsCannotRun)
@@ -172,8 +193,8 @@ impl TickUnderReview<'_> {
         let is_overdue = self.unconfirmed_for().is_some_and(|time| time >= INSTALL_GRACE);
         let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
         let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
-        let awaits_cli = self.tick.has_installer || self.run.ended == ProcessEnd::NotStarted;
-        let reading = if awaits_cli { reading::AWAITS_INSTALLER } else { reading::environment(Reason::Setup) };
+        let awaits_cli = self.tick.has_installer || self.run.process_end == ProcessEnd::NotStarted;
+        let classification = if awaits_cli { reading::AWAITS_INSTALLER } else { reading::environment(Reason::Setup) };
         let error_line = if self.tick.has_installer {
             "npm is still installing the CLI".to_owned()
         } else {
@@ -185,10 +206,10 @@ impl TickUnderReview<'_> {
         let retries_early = !is_overdue || self.is_crash();
 
         TickVerdict {
-            standing: if is_overdue { FailureWeight::Usual } else { FailureWeight::Unconfirmed },
+            weight: if is_overdue { FailureWeight::Usual } else { FailureWeight::Unconfirmed },
             error_line: Some(error_line),
             next_tick_in: retries_early.then_some(wait),
-            ..TickVerdict::new(reading)
+            ..TickVerdict::new(classification)
         }
     }
 
@@ -198,33 +219,37 @@ impl TickUnderReview<'_> {
     }
 
     fn is_crash(&self) -> bool {
-        self.run.reading.reason == Reason::CliBroken
+        self.run.classification.reason == Reason::CliBroken
             || self.run.has_crashed_at_start
-            || matches!(self.run.ended, ProcessEnd::Signalled(_) | ProcessEnd::NotStarted)
+            || matches!(self.run.process_end, ProcessEnd::Signalled(_) | ProcessEnd::NotStarted)
     }
 
-    /// Finds the cause, and counts the tick for the update and for any recent repair.
+    /// Finds the cause of a failure, and counts the tick in `next` for the update and for any recent repair. The first
+    /// of these applies: an obstacle on the node, damaged settings that can be restored, an update on trial, other
+    /// damaged settings, and the persona's own change of its settings.
     fn find_cause(&self, symptom: TickSymptom, next: &mut JudgeHistory) -> TickFailureCause {
         let settings = &self.tick.settings;
-        let update_fails = next.cli.as_mut().and_then(|cli| self.count_for_cli(symptom, cli));
+        let update_failure_reason = next.cli.as_mut().and_then(|cli| self.count_for_update(symptom, cli));
         if symptom == TickSymptom::Works
             && let Some(restore) = &mut next.restore
         {
             restore.helped = true;
         }
 
-        match (self.run.obstacle, settings.damage, update_fails) {
+        match (self.run.obstacle, settings.damage, update_failure_reason) {
             (Some(obstacle), ..) => return TickFailureCause::Obstacle(obstacle),
-            (_, Some(SettingsRemedy::Restorable), _) => return TickFailureCause::Damage(SettingsRemedy::Restorable),
+            (_, Some(SettingsRemedy::Restorable), _) => {
+                return TickFailureCause::DamagedSettings(SettingsRemedy::Restorable);
+            }
             (_, _, Some(reason)) => return TickFailureCause::Update(reason),
-            (_, Some(blame), _) => return TickFailureCause::Damage(blame),
+            (_, Some(remedy), _) => return TickFailureCause::DamagedSettings(remedy),
             (None, None, None) => {}
         }
 
         let settings_can_cause_it = match symptom {
             TickSymptom::Fails(_) => true,
             TickSymptom::CallsCannotRun => next.persona.calls_keep_failing(),
-            TickSymptom::IsBlocked => self.run.reading.reason == Reason::NetworkDown && !self.run.has_known_cause,
+            TickSymptom::Blocked => self.run.classification.reason == Reason::NetworkDown && !self.run.has_known_cause,
             TickSymptom::Works | TickSymptom::Untested => false,
         };
         if !settings_can_cause_it {
@@ -236,13 +261,15 @@ impl TickUnderReview<'_> {
                 restore.failures += 1;
                 TickFailureCause::Unknown
             }
-            _ => settings.suspect.map_or(TickFailureCause::Unknown, TickFailureCause::OwnChange),
+            _ => settings.own_change_remedy.map_or(TickFailureCause::Unknown, TickFailureCause::OwnSettingsChange),
         }
     }
 
-    /// Counts the tick in the trial of an update, or for its rollback. Returns the reason if the update is to blame.
-    fn count_for_cli(&self, symptom: TickSymptom, cli: &mut CliHistory) -> Option<Reason> {
-        let (reason, failure) = match symptom {
+    /// Counts the tick in the trial of an update, or for its rollback. Returns the reason if the update is to blame. It
+    /// is not if something else explains the failure, if the same failure came before the update, or if the old version
+    /// failed too.
+    fn count_for_update(&self, symptom: TickSymptom, cli: &mut CliHistory) -> Option<Reason> {
+        let (reason, failure_text) = match symptom {
             TickSymptom::Works => {
                 cli.count_good_tick();
                 return None;
@@ -250,15 +277,15 @@ impl TickUnderReview<'_> {
             TickSymptom::Untested => return None,
             TickSymptom::Fails(reason) => (reason, self.run.error_line.map(|line| format!("{reason}: {line}"))),
             TickSymptom::CallsCannotRun => (Reason::TickFailed, Some("calls cannot run".to_owned())),
-            TickSymptom::IsBlocked => (Reason::TickFailed, None),
+            TickSymptom::Blocked => (Reason::TickFailed, None),
         };
-        let failure = failure.map(|text| Digest::of(text.as_bytes()).to_string());
+        let failure_digest = failure_text.map(|text| Digest::of(text.as_bytes()).to_string());
 
         let is_on_trial = cli.is_on_trial();
         let calls_ran_before = symptom == TickSymptom::CallsCannotRun
             && self.before.persona.calls_have_run_with(self.run.program, Some(cli));
-        let is_same_failure = |other: &Option<String>| failure.is_some() && failure == *other;
-        let has_other_cause = symptom == TickSymptom::IsBlocked || self.tick.settings.excuses_update;
+        let is_same_failure = |other: &Option<String>| failure_digest.is_some() && failure_digest == *other;
+        let has_other_cause = symptom == TickSymptom::Blocked || self.tick.settings.excuses_update;
         cli.is_failing = is_on_trial && !has_other_cause && !calls_ran_before && !is_same_failure(&cli.earlier_failure);
         if has_other_cause {
             return None;
@@ -266,14 +293,14 @@ impl TickUnderReview<'_> {
 
         if let Some(rollback) = &mut cli.rollback {
             // After a restore of the settings, a good tick would no longer show that the rollback has helped.
-            let is_last_test = self.tick.settings.suspect.is_some();
+            let is_last_test = self.tick.settings.own_change_remedy.is_some();
             rollback.count_failure(is_last_test && is_same_failure(&cli.update_failure));
         }
         if cli.is_failing {
             cli.good_ticks = 0;
-            cli.update_failure = failure;
+            cli.update_failure = failure_digest;
         } else {
-            cli.earlier_failure = failure;
+            cli.earlier_failure = failure_digest;
         }
 
         let is_update_to_blame = cli.is_failing && !cli.is_cleared;
@@ -286,61 +313,68 @@ impl TickUnderReview<'_> {
         // A silent tick is conclusive if the update has already failed once, because waiting for more would be slow:
         // each silent tick takes minutes, and so may the checks before it.
         let stays_silent = self.run.is_silent && self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
-        let is_conclusive = calls_keep_failing || stays_silent || self.run.ends_wrapper;
-        let standing = if is_conclusive { FailureWeight::Conclusive } else { FailureWeight::Usual };
-        let reported = self.run.reading;
+        let is_conclusive = calls_keep_failing || stays_silent || self.run.keeps_ending_wrapper;
+        let weight = if is_conclusive { FailureWeight::Conclusive } else { FailureWeight::Usual };
+        let reported = self.run.classification;
 
         match cause {
             TickFailureCause::Obstacle(obstacle) => {
                 TickVerdict { obstacle: Some(obstacle), ..TickVerdict::new(reading::environment(Reason::Setup)) }
             }
-            TickFailureCause::Damage(blame) => TickVerdict::for_damaged_settings(blame, None),
-            TickFailureCause::Update(reason) => TickVerdict { standing, ..TickVerdict::asking_for_rollback(reason) },
-            TickFailureCause::OwnChange(blame) => {
-                TickVerdict { standing, suspects_settings: true, ..TickVerdict::for_settings_fault(blame) }
+            TickFailureCause::DamagedSettings(remedy) => TickVerdict::for_damaged_settings(remedy, None),
+            TickFailureCause::Update(reason) => TickVerdict { weight, ..TickVerdict::asking_for_rollback(reason) },
+            TickFailureCause::OwnSettingsChange(remedy) => {
+                TickVerdict { weight, suspects_settings: true, ..TickVerdict::for_settings_fault(remedy) }
             }
             // A restart does not bring calls back, but the operator's own step may.
-            TickFailureCause::Unknown if calls_keep_failing && self.tick.has_custom_repair && self.follows_change() => {
-                TickVerdict { standing, ..TickVerdict::new(reading::broken(Reason::TickFailed)) }
+            TickFailureCause::Unknown
+                if calls_keep_failing && self.tick.has_custom_repair && self.follows_untested_change() =>
+            {
+                TickVerdict { weight, ..TickVerdict::new(reading::broken(Reason::TickFailed)) }
             }
             // A tick whose calls cannot run does not end an earlier fault either.
             TickFailureCause::Unknown if symptom == TickSymptom::CallsCannotRun => {
                 let is_blocked = calls_keep_failing || self.before.persona.last_tick_failed;
                 TickVerdict::new(if is_blocked { reading::environment(Reason::TickFailed) } else { reported })
             }
-            TickFailureCause::Unknown if self.is_unconfirmed_refusal() => {
-                TickVerdict { standing: FailureWeight::Unconfirmed, ..TickVerdict::new(reported) }
+            TickFailureCause::Unknown if self.needs_confirmation() => {
+                TickVerdict { weight: FailureWeight::Unconfirmed, ..TickVerdict::new(reported) }
             }
             TickFailureCause::Unknown => {
                 let may_be_update = self.tick.is_scan_late && reported.fault == Some(FaultClass::Broken);
-                TickVerdict { standing, asks_for_rollback: may_be_update, ..TickVerdict::new(reported) }
+                TickVerdict { weight, asks_for_rollback: may_be_update, ..TickVerdict::new(reported) }
             }
         }
     }
 
     /// Whether the CLI or its settings have changed since calls last ran, and no repair has tested that change.
-    fn follows_change(&self) -> bool {
+    fn follows_untested_change(&self) -> bool {
         let cli = self.before.cli.as_ref();
         let is_tested = cli.is_some_and(|cli| cli.rollback.is_some() || cli.is_cleared);
         let has_new_cli = !is_tested && !self.before.persona.calls_have_run_with(self.run.program, cli);
         has_new_cli || (self.tick.settings.has_changed && !self.before.has_unproven_repair())
     }
 
-    /// Whether the failure may pass by itself, so that a later tick must confirm it before the agents are told.
-    fn is_unconfirmed_refusal(&self) -> bool {
+    /// Whether the failure may pass by itself, so that a later tick must confirm it before the agents are told. That
+    /// holds for a first failure that is a stopped turn, follows a full disk, or is a login or setup error after a good
+    /// tick. It also holds while the operator may be logging in.
+    fn needs_confirmation(&self) -> bool {
         let persona = &self.before.persona;
-        let is_refusal = matches!(self.run.reading.reason, Reason::Setup | Reason::Auth) && !self.run.has_known_cause;
+        let is_refusal =
+            matches!(self.run.classification.reason, Reason::Setup | Reason::Auth) && !self.run.has_known_cause;
         let may_be_logging_in = self.run.is_vendor_cli
-            && self.run.reading.reason == Reason::Auth
+            && self.run.classification.reason == Reason::Auth
             && (persona.is_being_set_up || self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE));
 
-        let is_stopped_turn = self.run.reading == reading::STOPPED_TURN;
-        let may_pass =
-            is_stopped_turn || self.run.has_room_again || (is_refusal && (persona.has_answered || may_be_logging_in));
+        let is_stopped_turn = self.run.classification == reading::STOPPED_TURN;
+        let may_pass = is_stopped_turn
+            || self.run.has_disk_space_again
+            || (is_refusal && (persona.has_answered || may_be_logging_in));
         may_pass && (!persona.last_tick_failed || may_be_logging_in)
     }
 
-    /// Gives a failure its error line, which names what has changed.
+    /// Gives a failure its error line: the CLI's error followed by the changed settings, or the description of damaged
+    /// settings. Also records a login fault, and an obstacle if the request was too large.
     fn set_error_line(
         &self,
         verdict: &mut TickVerdict,
@@ -349,7 +383,7 @@ impl TickUnderReview<'_> {
         persona: &PersonaHistory,
     ) {
         let settings = &self.tick.settings;
-        if verdict.reading.fault.is_none() {
+        if verdict.classification.fault.is_none() {
             return;
         }
 
@@ -357,12 +391,12 @@ impl TickUnderReview<'_> {
         let error = self.run.error_line.or(call_error);
 
         // For a broken hook, show the note on the damage, because the CLI's error would advise wider permissions.
-        let prefers_note = error.is_none() || settings.is_exposed || settings.has_broken_hook;
-        if matches!(cause, TickFailureCause::Damage(_)) && prefers_note {
-            verdict.error_line.clone_from(&settings.note);
+        let prefers_note = error.is_none() || settings.weakens_restrictions || settings.has_broken_hook;
+        if matches!(cause, TickFailureCause::DamagedSettings(_)) && prefers_note {
+            verdict.error_line.clone_from(&settings.damage_description);
             return;
         }
-        if verdict.reading.reason == Reason::Setup && error.is_some_and(is_request_too_large) {
+        if verdict.classification.reason == Reason::Setup && error.is_some_and(is_request_too_large) {
             verdict.obstacle.get_or_insert(TickObstacle::RequestTooLarge);
         }
 
@@ -370,8 +404,8 @@ impl TickUnderReview<'_> {
         verdict.names_changes = settings.changes.is_some();
         verdict.error_line = match (error, &settings.changes) {
             (Some(error), Some(changes)) => {
-                let chars = LINE_CHARS.saturating_sub(changes.chars().count()).max(MIN_ERROR_CHARS);
-                Some(format!("{}; {changes}", shorten_line(error, chars)))
+                let max_error_chars = LINE_CHARS.saturating_sub(changes.chars().count()).max(MIN_ERROR_CHARS);
+                Some(format!("{}; {changes}", shorten_line(error, max_error_chars)))
             }
             (Some(error), None) => Some(error.to_owned()),
             (None, changes) => changes.clone(),
@@ -394,39 +428,70 @@ impl TickUnderReview<'_> {
             return;
         }
 
-        let spaced = RETRY_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
-        // A crash needs no spacing, because no vendor's fault makes a CLI crash, or keeps it from starting.
-        let after_update = if self.is_crash() { AT_ONCE } else { spaced };
-        let is_broken = verdict.reading.fault == Some(FaultClass::Broken);
-        let is_new_program = persona.is_new_program(self.run.program);
-        let has_worked_on_trial = self.before.cli.as_ref().is_some_and(|cli| cli.is_on_trial() && cli.good_ticks > 0);
+        if self.tick.settings.weakens_restrictions {
+            verdict.next_tick_in = None;
+            return;
+        }
+        // The tick that confirms a failure does not count against the limit on early ticks.
+        if verdict.weight == FailureWeight::Unconfirmed {
+            verdict.next_tick_in = Some(self.retry_wait());
+            return;
+        }
 
-        let wait = match (verdict.standing, cause) {
-            _ if self.tick.settings.is_exposed => None,
-            (FailureWeight::Unconfirmed, _) => {
-                verdict.next_tick_in = Some(spaced);
-                return;
-            }
-            (FailureWeight::Conclusive, _) | (_, TickFailureCause::Obstacle(_) | TickFailureCause::Damage(_)) => None,
-            _ if self.run.has_room_again => Some(AT_ONCE),
-            (_, TickFailureCause::OwnChange(_)) => is_broken.then_some(spaced),
-            // A release that has worked is no likelier a cause than the vendor.
-            _ if has_worked_on_trial => None,
-            (_, TickFailureCause::Update(_)) => Some(after_update),
-            _ if is_broken => is_new_program.then_some(after_update),
-            _ if symptom == TickSymptom::CallsCannotRun && !persona.calls_keep_failing() => {
-                self.follows_change().then_some(spaced)
-            }
-            _ => None,
-        };
-
+        let wait = self.early_tick_wait(verdict, symptom, cause, persona);
         verdict.next_tick_in = if persona.brought_forward < MAX_BROUGHT_FORWARD { wait } else { None };
         persona.brought_forward += u32::from(verdict.next_tick_in.is_some());
     }
+
+    /// The wait that makes the next tick start [`RETRY_SPACING`] after this one did, but at least [`AT_ONCE`].
+    fn retry_wait(&self) -> Duration {
+        RETRY_SPACING.saturating_sub(self.run.duration).max(AT_ONCE)
+    }
+
+    /// How soon to run the next tick, if the failure follows a change: of the settings, the CLI or the free disk space.
+    /// `None` if the usual wait applies, as it does when a further tick could show nothing new.
+    fn early_tick_wait(
+        &self,
+        verdict: &TickVerdict,
+        symptom: TickSymptom,
+        cause: TickFailureCause,
+        persona: &PersonaHistory,
+    ) -> Option<Duration> {
+        let is_cause_certain = matches!(cause, TickFailureCause::Obstacle(_) | TickFailureCause::DamagedSettings(_));
+        if verdict.weight == FailureWeight::Conclusive || is_cause_certain {
+            return None;
+        }
+        if self.run.has_disk_space_again {
+            return Some(AT_ONCE);
+        }
+
+        let is_broken = verdict.classification.fault == Some(FaultClass::Broken);
+        if matches!(cause, TickFailureCause::OwnSettingsChange(_)) {
+            return is_broken.then_some(self.retry_wait());
+        }
+
+        // A release that has worked is no likelier a cause than the vendor.
+        let has_worked_on_trial = self.before.cli.as_ref().is_some_and(|cli| cli.is_on_trial() && cli.good_ticks > 0);
+        if has_worked_on_trial {
+            return None;
+        }
+
+        // A crash needs no spacing, because no vendor's fault makes a CLI crash, or keeps it from starting.
+        let wait_after_update = if self.is_crash() { AT_ONCE } else { self.retry_wait() };
+        if matches!(cause, TickFailureCause::Update(_)) {
+            return Some(wait_after_update);
+        }
+        if is_broken {
+            return persona.is_new_program(self.run.program).then_some(wait_after_update);
+        }
+
+        let calls_began_to_fail = symptom == TickSymptom::CallsCannotRun && !persona.calls_keep_failing();
+        if calls_began_to_fail && self.follows_untested_change() { Some(self.retry_wait()) } else { None }
+    }
 }
 
-/// Turns `text` into one line of at most `chars` characters, with its secrets masked.
-pub fn shorten_line(text: &str, chars: usize) -> String {
+/// Turns `text` into one line of at most `max_chars` characters, with its secrets masked.
+pub fn shorten_line(text: &str, max_chars: usize) -> String {
     let line = zeta_bft_untrusted::safe_line(text);
-    if line.chars().count() <= chars { line } else { line.chars().take(chars - 1).chain(['…']).collect() }
+    if line.chars().count() <= max_chars { line } else { line.chars().take(max_chars - 1).chain(['…']).collect() }
 }

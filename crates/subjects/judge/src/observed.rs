@@ -10,7 +10,7 @@ pub struct TickObservation<'a> {
     /// `None` if the settings kept the model from being started.
     pub run: Option<CliRun<'a>>,
     pub task: PersonaTask,
-    pub settings: SettingsFacts,
+    pub settings: CliSettingsState,
     /// Whether an installation of the CLI may still be in progress, or its files changed during a tick that failed.
     pub is_installing: bool,
     /// Whether npm is known to be installing the CLI.
@@ -36,8 +36,8 @@ pub struct PersonaTask {
 #[derive(Clone, Copy, Debug)]
 pub struct CliRun<'a> {
     /// The result by the CLI's output alone.
-    pub reading: TickClassification,
-    pub ended: ProcessEnd,
+    pub classification: TickClassification,
+    pub process_end: ProcessEnd,
     pub duration: Duration,
     pub error_line: Option<&'a str>,
     pub obstacle: Option<TickObstacle>,
@@ -47,13 +47,13 @@ pub struct CliRun<'a> {
     /// Whether the program is a vendor's CLI, which has no login while the operator logs in again.
     pub is_vendor_cli: bool,
     /// Whether this stands for several runs, each of which ended its wrapper.
-    pub ends_wrapper: bool,
+    pub keeps_ending_wrapper: bool,
     /// Whether it exited with an uncaught exception before its first event, and named no outside cause.
     pub has_crashed_at_start: bool,
     /// Whether it was stopped because it gave no first event.
     pub is_silent: bool,
     /// Whether it stayed silent after the disk was full, and the disk has free space again.
-    pub has_room_again: bool,
+    pub has_disk_space_again: bool,
     /// Whether the CLI cut the run short at the budget that the wrapper gave it.
     pub ends_at_cost_limit: bool,
     pub tools: ToolUse,
@@ -67,20 +67,20 @@ pub struct CliRun<'a> {
 
 /// The state of the CLI's settings. All of it is empty if no copies are kept.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SettingsFacts {
+pub struct CliSettingsState {
     /// Damage that is certain, and that counts against the tick.
     pub damage: Option<SettingsRemedy>,
     /// Describes the damage.
-    pub note: Option<String>,
+    pub damage_description: Option<String>,
     pub has_broken_hook: bool,
     /// Whether no release could work with the damage. A bad release may also reject settings that are sound.
     pub excuses_update: bool,
     /// Whether the damage keeps a restriction of the good copy out of force.
-    pub is_exposed: bool,
-    /// Whether `is_exposed` holds in act mode. The model is then not started.
-    pub is_halted: bool,
+    pub weakens_restrictions: bool,
+    /// Whether `weakens_restrictions` holds in act mode. The model is then not started.
+    pub blocks_model_start: bool,
     /// What it would take to try the good copy in place of the persona's own changes. `None` if that cannot help.
-    pub suspect: Option<SettingsRemedy>,
+    pub own_change_remedy: Option<SettingsRemedy>,
     /// Whether settings or hook scripts differ from the good copy.
     pub has_changed: bool,
     /// Whether the persona's own tick made such a change.
@@ -124,11 +124,20 @@ pub enum SettingsEvidence {
 }
 
 impl CliRun<'_> {
+    /// Whether the run worked, failed in a way that the CLI or its settings could have caused, or failed for an outside
+    /// reason such as a quota, an obstacle on the node or a lack of memory.
     pub(super) const fn evidence(&self) -> RunEvidence {
-        match (self.reading.fault, self.reading.reason, self.ended) {
-            _ if self.obstacle.is_some() => RunEvidence::Unrelated,
-            (None, ..) => RunEvidence::Good,
-            _ if self.has_known_cause => RunEvidence::Unrelated,
+        if self.obstacle.is_some() {
+            return RunEvidence::Unrelated;
+        }
+        if self.classification.fault.is_none() {
+            return RunEvidence::Good;
+        }
+        if self.has_known_cause {
+            return RunEvidence::Unrelated;
+        }
+
+        match (self.classification.fault, self.classification.reason, self.process_end) {
             (_, _, ProcessEnd::OutOfMemory { .. }) => RunEvidence::Unrelated,
             (Some(FaultClass::Broken), reason, _) => RunEvidence::Suspect(reason),
             (_, Reason::Setup, _) => RunEvidence::Suspect(Reason::TickFailed),
@@ -140,25 +149,27 @@ impl CliRun<'_> {
         }
     }
 
-    /// Summarises the run for the search for damaged settings. `has_started` says whether the CLI got as far as the
-    /// model, and `stderr` has its last lines.
-    pub fn result_for_settings(&self, has_started: bool, stderr: &str) -> SettingsEvidence {
+    /// Summarises the run for the search for damaged settings: whether it worked, did no work, or failed with an error
+    /// output that may name a setting. `stderr` has the CLI's last lines.
+    pub fn settings_evidence(&self, reached_model: bool, stderr: &str) -> SettingsEvidence {
         let line = self.error_line.unwrap_or_default();
 
-        match (self.evidence(), self.ended) {
+        match (self.evidence(), self.process_end) {
             (RunEvidence::Good, _) if self.tools.all.none_ran() || self.tools.shell.none_ran() => {
                 SettingsEvidence::NoWork
             }
             (RunEvidence::Good, _) => SettingsEvidence::Good,
-            (RunEvidence::Suspect(_), ProcessEnd::Exited(0)) if has_started => SettingsEvidence::NoWork,
+            (RunEvidence::Suspect(_), ProcessEnd::Exited(0)) if reached_model => SettingsEvidence::NoWork,
             // The stderr of a CLI that got further may have harmless warnings about its settings.
-            (RunEvidence::Suspect(_), ProcessEnd::Exited(_)) if !has_started => {
+            (RunEvidence::Suspect(_), ProcessEnd::Exited(_)) if !reached_model => {
                 SettingsEvidence::Failed(format!("{line}\n{stderr}"))
             }
             (RunEvidence::Suspect(_), _) => SettingsEvidence::Failed(line.to_owned()),
             // A login error can come from the settings too: a CLI that ignores a damaged file misses the API key in it.
-            _ if self.reading.reason == Reason::Auth => SettingsEvidence::Failed(String::new()),
-            _ => SettingsEvidence::Unrelated,
+            (RunEvidence::Unrelated, _) if self.classification.reason == Reason::Auth => {
+                SettingsEvidence::Failed(String::new())
+            }
+            (RunEvidence::Unrelated, _) => SettingsEvidence::Unrelated,
         }
     }
 }

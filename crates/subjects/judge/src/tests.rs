@@ -59,7 +59,7 @@ use Shown::*;
 struct Wrapper {
     history: JudgeHistory,
     task: PersonaTask,
-    settings: SettingsFacts,
+    settings: CliSettingsState,
     saved: String,
     updates: u32,
     is_installing: bool,
@@ -72,7 +72,7 @@ impl Wrapper {
         Self {
             history: JudgeHistory { cli: Some(cli), ..JudgeHistory::default() },
             task: PersonaTask { digest: "work".into(), is_report: false },
-            settings: SettingsFacts::default(),
+            settings: CliSettingsState::default(),
             saved: "0".into(),
             updates: 0,
             is_installing: false,
@@ -106,17 +106,17 @@ impl Wrapper {
             RollBack => self.install(self.saved.clone(), Some(RepairAttempt::default())),
             OwnEdit | ShellTurnedOff | OperatorEdit => {
                 let is_own = event != OperatorEdit;
-                self.settings = SettingsFacts {
+                self.settings = CliSettingsState {
                     has_changed: true,
                     has_own_change: is_own,
-                    suspect: is_own.then_some(SettingsRemedy::Restorable),
+                    own_change_remedy: is_own.then_some(SettingsRemedy::Restorable),
                     turns_shell_off: event == ShellTurnedOff,
                     changes: Some("changed: settings.json (env.KEY)".into()),
-                    ..SettingsFacts::default()
+                    ..CliSettingsState::default()
                 };
             }
             Restore => {
-                self.settings = SettingsFacts::default();
+                self.settings = CliSettingsState::default();
                 self.history.restore = Some(RepairAttempt::default());
             }
             NewPrompt => self.task.digest.push('+'),
@@ -143,16 +143,16 @@ impl Wrapper {
             self.cli().is_update = false;
         }
         if verdict.saves_settings {
-            self.settings = SettingsFacts::default();
+            self.settings = CliSettingsState::default();
         }
         verdict
     }
 
     fn show(&self, verdict: &TickVerdict) -> Shown {
-        match verdict.reading.fault {
-            None if self.history.persona.calls_warning().is_some() => Warning,
+        match verdict.classification.fault {
+            None if self.history.persona.failed_calls_warning().is_some() => Warning,
             None => Good,
-            _ if verdict.standing == FailureWeight::Unconfirmed => Unconfirmed,
+            _ if verdict.weight == FailureWeight::Unconfirmed => Unconfirmed,
             _ if verdict.asks_for_rollback => Rollback,
             Some(FaultClass::Broken) => Broken,
             Some(_) => Blocked,
@@ -193,18 +193,18 @@ fn run(event: Event) -> CliRun<'static> {
     };
 
     CliRun {
-        reading,
-        ended: ProcessEnd::Exited(reading.fault.is_some().into()),
+        classification: reading,
+        process_end: ProcessEnd::Exited(reading.fault.is_some().into()),
         duration: Duration::from_secs(3),
         error_line: reading.fault.map(|_| reading.reason.as_str()),
         obstacle: None,
         login_fault: None,
         has_known_cause: false,
         is_vendor_cli: true,
-        ends_wrapper: false,
+        keeps_ending_wrapper: false,
         has_crashed_at_start: event == Throws,
         is_silent: false,
-        has_room_again: false,
+        has_disk_space_again: false,
         ends_at_cost_limit: event == CostLimit,
         tools: ToolUse { all: CallCounts { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
@@ -254,7 +254,7 @@ fn calls_that_are_denied_from_the_first_tick_are_a_warning_about_permissions() {
     let mut wrapper = Wrapper::new();
     assert_eq!(wrapper.play(&[Denied, Denied, Denied, Restart, NoCall]), [Good, Good, Warning, Warning]);
 
-    let warning = wrapper.history.persona.calls_warning().unwrap();
+    let warning = wrapper.history.persona.failed_calls_warning().unwrap();
     assert_eq!((warning.call.as_str(), warning.lacks_permission), ("Bash `git pull`", true));
     assert_eq!(wrapper.play(&[NewPrompt, NoCall]), [Good]);
 }
@@ -379,11 +379,11 @@ fn two_ticks_are_brought_forward_after_a_change_and_only_those_after_a_crash_are
 fn certain_damage_is_reported_without_a_run_and_only_act_mode_halts_the_model() {
     for is_halted in [true, false] {
         let note = Some("settings.json has a syntax error".to_owned());
-        let settings = SettingsFacts {
+        let settings = CliSettingsState {
             damage: Some(SettingsRemedy::Restorable),
-            is_exposed: true,
-            is_halted,
-            note,
+            weakens_restrictions: true,
+            blocks_model_start: is_halted,
+            damage_description: note,
             ..Default::default()
         };
         let history = Wrapper::working().history;
@@ -391,8 +391,8 @@ fn certain_damage_is_reported_without_a_run_and_only_act_mode_halts_the_model() 
 
         let checked = TickObservation { settings: settings.clone(), ..TickObservation::default() };
         let (verdict, history) = judge_tick(&history, &checked);
-        assert_eq!((verdict.standing, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
-        assert_eq!((&verdict.error_line, verdict.next_tick_in), (&settings.note, None));
+        assert_eq!((verdict.weight, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
+        assert_eq!((&verdict.error_line, verdict.next_tick_in), (&settings.damage_description, None));
         assert_eq!(may_start_model(&history.persona, &settings), !is_halted);
 
         let (verdict, _) = judge_tick(&history, &TickObservation { run: Some(run(CallWorks)), ..checked });
@@ -414,7 +414,9 @@ fn a_late_scan_does_not_mean_that_the_cli_is_unchanged() {
 
 #[test]
 fn a_hang_counts_against_an_update_but_an_outside_cause_does_not() {
-    let evidence = |reason, ended| CliRun { reading: reading::environment(reason), ended, ..run(NoCall) }.evidence();
+    let evidence = |reason, ended| {
+        CliRun { classification: reading::environment(reason), process_end: ended, ..run(NoCall) }.evidence()
+    };
     assert_eq!(evidence(Reason::VendorSilent, ProcessEnd::TimedOut), RunEvidence::Suspect(Reason::TickTimeout));
     for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
         assert_eq!(
@@ -487,7 +489,7 @@ fn failed_calls_explain_a_stall_if_none_has_succeeded_in_its_last_ticks() {
         let mut wrapper = Wrapper::working();
         wrapper.play(events);
 
-        let call = wrapper.history.persona.cause_of_stall(stalled_for).map(|note| note.call);
+        let call = wrapper.history.persona.failed_calls_behind_stall(stalled_for).map(|note| note.call);
         assert_eq!(call.as_deref(), is_explained.then_some("Bash `git pull`"), "{events:?}");
     }
 }
@@ -496,11 +498,13 @@ fn failed_calls_explain_a_stall_if_none_has_succeeded_in_its_last_ticks() {
 fn runs_that_ended_the_wrapper_need_no_further_failure() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
-    let fatal =
-        TickObservation { run: Some(CliRun { ends_wrapper: true, ..run(Crash) }), ..TickObservation::default() };
+    let fatal = TickObservation {
+        run: Some(CliRun { keeps_ending_wrapper: true, ..run(Crash) }),
+        ..TickObservation::default()
+    };
 
     let (verdict, _) = judge_tick(&wrapper.history, &fatal);
-    assert_eq!((verdict.standing, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
+    assert_eq!((verdict.weight, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
 }
 
 #[test]
@@ -508,8 +512,8 @@ fn damage_that_a_good_tick_leaves_is_reported_at_once() {
     for (damage, wait) in [(Some(SettingsRemedy::Restorable), Some(AT_ONCE)), (None, None)] {
         let mut wrapper = Wrapper::working();
         let verdict = wrapper.tick(CallWorks);
-        let left = SettingsFacts { damage, ..SettingsFacts::default() };
-        assert_eq!(hasten_if_damaged(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
+        let left = CliSettingsState { damage, ..CliSettingsState::default() };
+        assert_eq!(schedule_now_if_settings_damaged(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
     }
 }
 
@@ -539,8 +543,8 @@ fn a_long_npm_install_is_reported_as_a_wait_for_the_cli() {
     let (first, history) = judge_tick(&Wrapper::working().history, &tick);
     let (late, _) = judge_tick(&history, &TickObservation { now_ms: 180_000, ..tick });
 
-    assert_eq!([first.standing, late.standing], [FailureWeight::Unconfirmed, FailureWeight::Usual]);
-    assert_eq!(late.reading, reading::environment(Reason::TickNotStarted));
+    assert_eq!([first.weight, late.weight], [FailureWeight::Unconfirmed, FailureWeight::Usual]);
+    assert_eq!(late.classification, reading::environment(Reason::TickNotStarted));
     assert_eq!(late.error_line.as_deref(), Some("npm is still installing the CLI"));
 }
 
@@ -550,7 +554,13 @@ fn a_tick_that_hung_on_a_full_disk_starts_again_at_once_and_blocks_only_the_seco
     wrapper.step(Update);
     let reading = reading::environment(Reason::DiskFull);
     let duration = Duration::from_mins(5);
-    let run = CliRun { reading, ended: ProcessEnd::TimedOut, duration, has_room_again: true, ..run(NoCall) };
+    let run = CliRun {
+        classification: reading,
+        process_end: ProcessEnd::TimedOut,
+        duration,
+        has_disk_space_again: true,
+        ..run(NoCall)
+    };
     let tick = TickObservation { run: Some(run), task: wrapper.task.clone(), ..TickObservation::default() };
 
     let (first, history) = judge_tick(&wrapper.history, &tick);
@@ -565,11 +575,11 @@ fn two_silent_ticks_of_an_update_are_enough_for_a_vote() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
     let reading = reading::environment(Reason::VendorSilent);
-    let run = CliRun { reading, ended: ProcessEnd::TimedOut, is_silent: true, ..run(NoCall) };
+    let run = CliRun { classification: reading, process_end: ProcessEnd::TimedOut, is_silent: true, ..run(NoCall) };
     let tick = TickObservation { run: Some(run), task: wrapper.task, ..TickObservation::default() };
 
     let (first, history) = judge_tick(&wrapper.history, &tick);
     let (second, _) = judge_tick(&history, &tick);
-    assert_eq!([first.standing, second.standing], [FailureWeight::Usual, FailureWeight::Conclusive]);
+    assert_eq!([first.weight, second.weight], [FailureWeight::Usual, FailureWeight::Conclusive]);
     assert!(first.next_tick_in.is_some() && second.asks_for_rollback);
 }

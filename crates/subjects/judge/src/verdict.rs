@@ -19,16 +19,16 @@ pub enum FailureWeight {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct TickVerdict {
-    pub reading: TickClassification,
+    pub classification: TickClassification,
     pub error_line: Option<String>,
-    pub standing: FailureWeight,
+    pub weight: FailureWeight,
     /// Whether `rollback` should run before any other step.
     pub asks_for_rollback: bool,
     pub obstacle: Option<TickObstacle>,
     pub login_fault: Option<LoginFault>,
     /// How soon the next tick should run. `None` if the usual wait applies.
     pub next_tick_in: Option<Duration>,
-    pub is_about_damage: bool,
+    pub reports_damaged_settings: bool,
     /// Whether `error_line` names changed files.
     pub names_changes: bool,
     /// Whether the installation with which the tick began becomes the good copy.
@@ -40,16 +40,16 @@ pub struct TickVerdict {
 }
 
 impl TickVerdict {
-    pub const fn new(reading: TickClassification) -> Self {
+    pub const fn new(classification: TickClassification) -> Self {
         Self {
-            reading,
+            classification,
             error_line: None,
-            standing: FailureWeight::Usual,
+            weight: FailureWeight::Usual,
             asks_for_rollback: false,
             obstacle: None,
             login_fault: None,
             next_tick_in: None,
-            is_about_damage: false,
+            reports_damaged_settings: false,
             names_changes: false,
             saves_cli: false,
             saves_settings: false,
@@ -61,19 +61,22 @@ impl TickVerdict {
         Self { asks_for_rollback: true, ..Self::new(reading::broken(reason)) }
     }
 
-    pub(super) fn for_settings_fault(blame: SettingsRemedy) -> Self {
-        match blame {
+    /// The verdict on a tick that its settings made fail. It asks for a rollback if they can be restored, and otherwise
+    /// blocks the persona until the operator acts.
+    pub(super) fn for_settings_fault(remedy: SettingsRemedy) -> Self {
+        match remedy {
             SettingsRemedy::Restorable => Self::asking_for_rollback(Reason::TickFailed),
             SettingsRemedy::NeedsOperator => Self::new(reading::environment(Reason::Setup)),
         }
     }
 
-    pub(super) fn for_damaged_settings(blame: SettingsRemedy, error_line: Option<String>) -> Self {
+    /// The verdict on a tick whose settings are certainly damaged, so that the agents may vote at once.
+    pub(super) fn for_damaged_settings(remedy: SettingsRemedy, error_line: Option<String>) -> Self {
         Self {
             error_line,
-            standing: FailureWeight::Conclusive,
-            is_about_damage: true,
-            ..Self::for_settings_fault(blame)
+            weight: FailureWeight::Conclusive,
+            reports_damaged_settings: true,
+            ..Self::for_settings_fault(remedy)
         }
     }
 }

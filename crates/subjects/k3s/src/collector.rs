@@ -66,7 +66,7 @@ const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// While a unit runs, systemd keeps a symbolic link `invocation:UNIT` in this directory. The link's target is the
 /// unit's invocation id.
-const INVOCATION_LINKS: &str = "/run/systemd/units";
+const INVOCATION_LINK_DIRECTORY: &str = "/run/systemd/units";
 
 #[derive(Debug, thiserror::Error)]
 pub enum CollectorError {
@@ -131,33 +131,33 @@ type FileCheck = Box<dyn FnMut() -> FileFacts + Send>;
 struct SubjectCollector {
     watched: WatchedSubject,
     boot: BootId,
-    files: BlockingWorker<FileCheck, FileFacts>,
+    file_checker: BlockingWorker<FileCheck, FileFacts>,
     journal: JournalReader,
     details: DetailsWatch,
     etcd: EtcdWatch,
     stale_mount: StaleMountWatch,
     /// The time limit for one check of k3s's files, and for one query of the systemd journal.
-    limit: Duration,
+    check_timeout: Duration,
     schedule: CheckSchedule,
-    seen: LatestResults,
-    complaints: LogThrottle,
+    latest: LatestResults,
+    publish_error_throttle: LogThrottle,
 }
 
 /// The latest results of the file check and the journal query.
 #[derive(Default)]
 struct LatestResults {
     /// When the last file check began.
-    at: Timestamp,
+    files_checked_at: Timestamp,
     /// The facts to publish, without the error of the last journal query. [`Self::facts_to_publish`] adds it.
     facts: RootFacts,
     /// Why the last query of systemd's journal failed, if it did.
-    no_journal: Option<String>,
+    journal_error: Option<String>,
 }
 
 impl LatestResults {
     fn facts_to_publish(&self) -> RootFacts {
         let mut facts = self.facts.clone();
-        facts.files.unseen.extend(self.no_journal.clone());
+        facts.files.unseen.extend(self.journal_error.clone());
         facts
     }
 }
@@ -174,108 +174,111 @@ impl SubjectCollector {
         Self {
             watched,
             boot,
-            files: BlockingWorker::new(files),
+            file_checker: BlockingWorker::new(files),
             journal,
             details,
             etcd,
             stale_mount,
-            limit: CHECK_TIMEOUT,
+            check_timeout: CHECK_TIMEOUT,
             schedule,
-            seen,
-            complaints,
+            latest: seen,
+            publish_error_throttle: complaints,
         }
     }
 
     /// Polls and publishes in a loop. Returns only if the collector must restart to see the data directory's new disk.
     async fn run(mut self) {
-        let mut last_change = None;
+        let mut last_links_change = None;
         let mut last_run = None;
-        let events = UnitEvents::watch(INVOCATION_LINKS.as_ref()).ok();
+        let events = UnitEvents::watch(INVOCATION_LINK_DIRECTORY.as_ref()).ok();
         loop {
-            let changed_at = std::fs::metadata(INVOCATION_LINKS).and_then(|directory| directory.modified()).ok();
-            let present = current_invocation(&self.watched.unit);
-            let any_unit_changed = std::mem::replace(&mut last_change, changed_at) != changed_at;
-            if any_unit_changed && present.is_none() {
-                self.schedule.note_possible_run();
+            let links_changed_at =
+                std::fs::metadata(INVOCATION_LINK_DIRECTORY).and_then(|directory| directory.modified()).ok();
+            let running_invocation = current_invocation(&self.watched.unit);
+            let any_unit_changed = std::mem::replace(&mut last_links_change, links_changed_at) != links_changed_at;
+            if any_unit_changed && running_invocation.is_none() {
+                self.schedule.note_possibly_missed_run();
             }
 
             // Check the mount only when k3s starts or exits, because k3s must be stopped for an unmount.
-            let k3s_started_or_exited = last_run.replace(present) != Some(present);
+            let k3s_started_or_exited = last_run.replace(running_invocation) != Some(running_invocation);
             if k3s_started_or_exited && self.stale_mount.has_become_stale() {
                 return info!(subject = %self.watched.subject, "the data directory's disk has changed; starting again");
             }
 
-            self.poll(present).await;
+            self.poll(running_invocation).await;
             tokio::time::sleep(RUN_CHECK_INTERVAL).await;
-            if let Some((events, idle)) = events.as_ref().zip(self.schedule.idle_time(clock::now(), present)) {
+            if let Some((events, idle)) = events.as_ref().zip(self.schedule.idle_time(clock::now(), running_invocation))
+            {
                 let _ = tokio::time::timeout(idle, events.changed()).await;
             }
         }
     }
 
     /// Runs the checks that are due, and publishes a report if any ran.
-    async fn poll(&mut self, present: Option<InvocationId>) {
+    async fn poll(&mut self, running_invocation: Option<InvocationId>) {
         let now = clock::now();
-        let due = self.schedule.take_due_checks(now, present);
-        if due.journal {
-            self.query_journal(present).await;
-            self.details.force_next_poll();
+        let due_checks = self.schedule.take_due_checks(now, running_invocation);
+        if due_checks.should_query_journal {
+            self.query_journal(running_invocation).await;
+            self.details.force_journal_poll();
         }
-        if due.files {
-            self.seen.at = now;
-            let checked = self.files.run_with_timeout(self.limit, |check| check()).await;
-            self.seen.facts.files = checked.unwrap_or_else(|| FileFacts::timed_out(self.limit));
+        if due_checks.should_check_files {
+            self.latest.files_checked_at = now;
+            let checked = self.file_checker.run_with_timeout(self.check_timeout, |check| check()).await;
+            self.latest.facts.files = checked.unwrap_or_else(|| FileFacts::timed_out(self.check_timeout));
         }
-        if !due.files && !due.journal {
+        if !due_checks.should_check_files && !due_checks.should_query_journal {
             return;
         }
 
-        let journal = self.seen.facts.journal.then_some(&mut self.journal);
-        let mut details = self.details.collect(present, journal, self.limit).await;
-        details.etcd = if present.is_some() {
+        let journal = self.latest.facts.journal.then_some(&mut self.journal);
+        let mut details = self.details.collect(running_invocation, journal, self.check_timeout).await;
+        details.etcd = if running_invocation.is_some() {
             self.etcd.survey_while_running()
         } else {
-            let fatal = self.seen.facts.fatal.as_ref().map(|fatal| fatal.line.as_str());
+            let fatal = self.latest.facts.fatal.as_ref().map(|fatal| fatal.line.as_str());
             let options = details.setup.as_ref().map(|setup| setup.etcd.clone()).unwrap_or_default();
             self.etcd.survey_after_exit(fatal.or(details.log.last_error.as_deref()), options).await
         };
 
         let WatchedSubject { subject, place, .. } = &self.watched;
         let details_result = publish_details(place, clock::now(), details);
-        let facts_result = publish(place, subject, self.boot, self.seen.at, &self.seen.facts_to_publish());
+        let facts_result =
+            publish(place, subject, self.boot, self.latest.files_checked_at, &self.latest.facts_to_publish());
         if let Err(error) = facts_result.and(details_result)
-            && let Some(unsaid) = self.complaints.say(now)
+            && let Some(unsaid) = self.publish_error_throttle.say(now)
         {
             warn!(%subject, place = %place.display(), %error, unsaid, "cannot publish the k3s sample");
         }
     }
 
     /// Reads k3s's latest invocation id and its last fatal line from the journal.
-    async fn query_journal(&mut self, present: Option<InvocationId>) {
+    async fn query_journal(&mut self, running_invocation: Option<InvocationId>) {
         // Query the invocation ID first and the fatal log line second. In the other order, a k3s restart between the
         // queries could pair the new ID with the previous run's line.
-        let latest = match present {
-            Some(_) => present,
-            None => self.journal.last_invocation(&self.watched.unit, self.limit).await.ok().flatten(),
+        let latest_invocation = match running_invocation {
+            Some(_) => running_invocation,
+            None => self.journal.last_invocation(&self.watched.unit, self.check_timeout).await.ok().flatten(),
         };
-        let answer = self.journal.last_fatal(&self.watched.unit, present, self.limit).await;
-        self.schedule.note_query_result(answer.is_ok());
+        let last_fatal = self.journal.last_fatal(&self.watched.unit, running_invocation, self.check_timeout).await;
+        self.schedule.note_query_result(last_fatal.is_ok());
 
-        let LatestResults { facts, no_journal, .. } = &mut self.seen;
-        *no_journal = answer.as_ref().err().map(|why| format!("the journal of {}: {why}", self.watched.unit));
-        facts.journal = answer.is_ok();
+        let LatestResults { facts, journal_error: no_journal, .. } = &mut self.latest;
+        *no_journal = last_fatal.as_ref().err().map(|why| format!("the journal of {}: {why}", self.watched.unit));
+        facts.journal = last_fatal.is_ok();
         // After a failed query, discard the earlier result, because it may belong to another invocation of k3s.
         let earlier = facts.run.map(|run| run.invocation);
-        let run = if answer.is_ok() { latest.or(earlier) } else { None };
-        facts.run = run.map(|invocation| SeenRun { invocation, goes_on: present.is_some() });
-        facts.fatal = answer.ok().flatten();
-        self.details.note_invocation(latest);
+        let run = if last_fatal.is_ok() { latest_invocation.or(earlier) } else { None };
+        facts.run = run.map(|invocation| SeenRun { invocation, goes_on: running_invocation.is_some() });
+        facts.fatal = last_fatal.ok().flatten();
+        self.details.note_invocation(latest_invocation);
     }
 }
 
 /// The unit's current invocation id; `None` if it is not running.
 fn current_invocation(unit: &str) -> Option<InvocationId> {
-    let target = std::fs::read_link(format!("{INVOCATION_LINKS}/invocation:{unit}")).ok()?;
+    let target = std::fs::read_link(format!("{INVOCATION_LINK_DIRECTORY}/invocation:{unit}")).ok()?;
     parse_invocation_id(target.to_str()?)
 }
 

@@ -153,12 +153,12 @@ impl SampleHistory {
 
     /// How many invocations of k3s logged this sample's fatal line.
     pub fn same_fatal(&self, look: &Look) -> u32 {
-        self.fatal_repeats(&sample(look))
+        self.count_runs_with_same_fatal(&sample(look))
     }
 
     /// How many times k3s has exited since it was last healthy.
     pub fn ended_runs(&self, look: &Look) -> u32 {
-        self.runs_ended(&sample(look))
+        self.count_exits_since_healthy(&sample(look))
     }
 
     /// Whether the repair step for `cause` has taken effect.
@@ -169,7 +169,7 @@ impl SampleHistory {
     /// Records a sample and its classification. Recording the same or an older sample again has no effect.
     pub fn note(&mut self, look: &Look, noted: FindingSummary<'_>) {
         let own = look.fatal.as_ref().filter(|fatal| look.run.is_some_and(|run| run.invocation == fatal.run));
-        if self.is_new(look.at) {
+        if self.is_newer_than_last_sample(look.at) {
             self.record(&sample(look), noted, own.map(|fatal| &*fatal.line));
         }
     }
@@ -199,14 +199,14 @@ impl<'a> Facts<'a> {
             sample,
             unit,
             role,
-            last_words,
-            same_fatal,
+            applicable_fatal: last_words,
+            runs_with_same_fatal: same_fatal,
             ended_runs,
-            in_window,
+            is_in_maintenance_window: in_window,
             turn,
-            answered,
-            same_last_error,
-            crashes,
+            last_answering_runs: answered,
+            runs_with_same_last_error: same_last_error,
+            recent_crash_count: crashes,
         })
     }
 
@@ -245,7 +245,7 @@ impl RuleConditions {
 impl LinePattern {
     /// Compiles a pattern for fatal lines. Fails if it is invalid or too large.
     pub fn new(text: &str) -> Result<Self, regex::Error> {
-        Ok(Self { exit: Some(LogRegex::compile(text)?), log: None, even_if_healthy: false })
+        Ok(Self { fatal: Some(LogRegex::compile(text)?), log: None, even_if_healthy: false })
     }
 }
 

@@ -70,10 +70,11 @@ impl AssumedState {
 pub fn is_k3s_log(log: &SavedLog) -> bool {
     let table = RuleTable::built_in();
     let mut errors = log.runs.iter().flat_map(|run| &run.log.errors);
-    log.recognised || errors.any(|error| table.find_specific_rule(&error.line, NodeRole::Server).is_some())
+    log.is_recognised || errors.any(|error| table.find_specific_rule(&error.line, NodeRole::Server).is_some())
 }
 
-/// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first.
+/// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first. It replays
+/// through the production rules the last run, or for a crash loop or a failed unit the runs that exited.
 pub fn diagnose(config: &K3sConfig, state: AssumedState, runs: &[LoggedRun]) -> Finding {
     let empty_run = LoggedRun::default();
     let last = runs.last().unwrap_or(&empty_run);
@@ -96,7 +97,7 @@ pub fn diagnose(config: &K3sConfig, state: AssumedState, runs: &[LoggedRun]) -> 
     };
 
     let mut replay = LogReplay {
-        judge: SampleClassifier::new(config),
+        classifier: SampleClassifier::new(config),
         history: SampleHistory::default(),
         now: Timestamp::ZERO,
         config,
@@ -109,7 +110,7 @@ pub fn diagnose(config: &K3sConfig, state: AssumedState, runs: &[LoggedRun]) -> 
 /// crashed. A run with an exit or a fatal line is preferred to one that only ends with an error.
 fn last_crashed_run(runs: &[LoggedRun]) -> Option<&LoggedRun> {
     let last_two = || runs.iter().rev().take(2);
-    let exited = last_two().find(|run| run.exited || run.fatal.is_some());
+    let exited = last_two().find(|run| run.has_exited || run.fatal.is_some());
     exited.or_else(|| last_two().find(|run| run.log.last_error.is_some()))
 }
 
@@ -117,7 +118,7 @@ fn last_crashed_run(runs: &[LoggedRun]) -> Option<&LoggedRun> {
 /// run, only output from leftover container shims.
 fn without_shim_output(runs: &[LoggedRun]) -> &[LoggedRun] {
     match runs {
-        [.., previous, last] if previous.exited && !last.exited && last.log.errors.is_empty() => {
+        [.., previous, last] if previous.has_exited && !last.has_exited && last.log.errors.is_empty() => {
             &runs[..runs.len() - 1]
         }
         _ => runs,
@@ -127,7 +128,7 @@ fn without_shim_output(runs: &[LoggedRun]) -> &[LoggedRun] {
 /// Feeds made-up samples of a saved log's runs to the production rules, on a simulated clock.
 struct LogReplay<'a> {
     config: &'a K3sConfig,
-    judge: SampleClassifier,
+    classifier: SampleClassifier,
     history: SampleHistory,
     now: Timestamp,
 }
@@ -135,9 +136,9 @@ struct LogReplay<'a> {
 impl LogReplay<'_> {
     /// Classifies one invocation of k3s. Some rules match only after several failing samples in a row (the
     /// `failed_looks` setting), so the same sample is classified that many times.
-    fn classify_run(&mut self, number: u8, state: AssumedState, run: &LoggedRun) -> Finding {
-        let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
-        let unit = assumed_unit_state(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));
+    fn classify_run(&mut self, run_number: u8, state: AssumedState, run: &LoggedRun) -> Finding {
+        let incarnation = Incarnation { invocation: InvocationId([run_number; 16]), ..Incarnation::default() };
+        let unit = assumed_unit_state(state, incarnation, self.now, LastExit::Code(run.exit_code.unwrap_or(1)));
 
         let mut sample = self.assumed_sample(state);
         let mut log = run.log.clone();
@@ -153,7 +154,7 @@ impl LogReplay<'_> {
             let name = "flannel's link".to_owned();
             sample.lost_link = Some(LostLink { name, lasted: self.config.grace, obstacle: None });
         }
-        sample.runtime = run.containerd.clone().map(|failure| ContainerdFacts {
+        sample.runtime = run.containerd_failure.clone().map(|failure| ContainerdFacts {
             state: containerd::ContainerdState::Absent,
             was_ready: false,
             failing_for: Duration::ZERO,
@@ -161,16 +162,16 @@ impl LogReplay<'_> {
             missing_pause_image: None,
         });
 
-        let mut samples = self.config.failed_looks;
+        let mut samples_left = self.config.failed_looks;
         loop {
             self.now = self.now + Duration::from_secs(1);
             sample.at = self.now;
             let unit = ObservedUnit { state: &unit, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-            let finding = self.judge.classify(self.now, &sample, unit, &self.history);
+            let finding = self.classifier.classify(self.now, &sample, unit, &self.history);
             classify::record_finding(&finding, &mut self.history, &sample, unit.state);
 
-            samples = samples.saturating_sub(1);
-            if samples == 0 {
+            samples_left = samples_left.saturating_sub(1);
+            if samples_left == 0 {
                 return finding;
             }
         }
@@ -178,7 +179,7 @@ impl LogReplay<'_> {
 
     /// A sample with the probe results that `state` implies, and with healthy disks and clock.
     fn assumed_sample(&self, state: AssumedState) -> Sample {
-        let status = |code, said: &str| Probe::Status { code, said: said.to_owned() };
+        let status = |code, body: &str| Probe::Status { code, said: body.to_owned() };
         let ok = status(200, "ok");
         let (ping, livez, readyz, kubelet) = match state {
             AssumedState::Starting => {
@@ -195,7 +196,7 @@ impl LogReplay<'_> {
         };
 
         let is_server = self.config.role == NodeRole::Server;
-        let api = |probe| if is_server { probe } else { Probe::Off };
+        let only_on_server = |probe| if is_server { probe } else { Probe::Off };
         let has_exited = matches!(state, AssumedState::CrashLoop | AssumedState::Failed);
         let has_node_status = !has_exited && state != AssumedState::Starting;
         let plenty = 1 << 40;
@@ -204,9 +205,9 @@ impl LogReplay<'_> {
         Sample {
             at: self.now,
             age: (!has_exited).then(|| self.config.grace + Duration::from_secs(3600)),
-            ping: api(ping),
-            livez: api(livez),
-            readyz: api(readyz),
+            ping: only_on_server(ping),
+            livez: only_on_server(livez),
+            readyz: only_on_server(readyz),
             kubelet,
             node_ready: has_node_status.then_some(state == AssumedState::Running),
             keys_seen: true,

@@ -1,7 +1,7 @@
 //! Single requests to the API server and etcd, for the evidence document and `doctor`. The caller masks the lines.
 
 pub use crate::collector::etcd_files::read_member_urls;
-pub use crate::collector::report::network::local_addresses;
+pub use crate::collector::report::network::parse_local_ipv4_addresses;
 
 use crate::advice::pods::{self, PodDescription};
 use crate::probes::endpoint::{Endpoint, GetRequest, ProbeResponse};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_BODY: usize = 4 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
 
 /// Makes single requests to this node's API server, with the agents' credential.
 pub struct ApiInspector {
@@ -63,7 +63,7 @@ impl ApiInspector {
 
     /// The pods of `namespace` that are failing or not ready, on this node or on none.
     pub async fn failing_pods(&self, namespace: &str) -> Result<Vec<PodDescription>, String> {
-        pods::describe_failing(&self.target, namespace).await.map_err(|error| error.to_string())
+        pods::describe_failing_pods(&self.target, namespace).await.map_err(|error| error.to_string())
     }
 
     /// Whether the credential may list the Events of `namespace`. `None` if the API server does not say.
@@ -83,7 +83,7 @@ pub async fn fetch_metrics(address: SocketAddr) -> Result<String, String> {
 }
 
 async fn fetch(address: SocketAddr, identity: Option<&Arc<TlsIdentity>>, path: &str) -> Result<ProbeResponse, String> {
-    let request = GetRequest { path, keep: MAX_BODY, limit: TIMEOUT };
+    let request = GetRequest { path, max_body_bytes: MAX_BODY_BYTES, timeout: TIMEOUT };
     Endpoint::new(address, None, TIMEOUT).get(identity, request).await.map_err(|probe| describe_probe(&probe))
 }
 

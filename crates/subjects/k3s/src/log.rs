@@ -40,7 +40,7 @@ pub const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of distinct errors that are kept.
 const MAX_ERRORS: usize = 96;
 /// Maximum bytes of a line that are examined.
-pub(crate) const MAX_LINE: usize = 4096;
+pub(crate) const MAX_LINE_BYTES: usize = 4096;
 /// An error counts as recurring after this many occurrences.
 const RECURRING_COUNT: u32 = 3;
 /// How long an error that is not recurring still counts as current ([`ErrorLine::is_current`]).
@@ -48,9 +48,9 @@ const RECENT_AGE: Duration = Duration::from_secs(60);
 /// How long after its last occurrence a recurring error still counts as ongoing ([`ErrorLine::is_current`]).
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(300);
 /// An error line is taken as the reason for an exit only if at most this many log records follow it, all within
-/// [`EXIT_DELAY`].
-const EXIT_RECORDS: usize = 10;
-const EXIT_DELAY: Duration = Duration::from_secs(10);
+/// [`MAX_EXIT_DELAY`].
+const MAX_RECORDS_AFTER_EXIT_ERROR: usize = 10;
+const MAX_EXIT_DELAY: Duration = Duration::from_secs(10);
 /// A shutdown request in the log is taken as the reason for an exit only if the log ends within this time after it.
 const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(60);
 
@@ -142,13 +142,13 @@ struct ExitCandidate {
     pid: Option<u32>,
     records_after: usize,
     /// When the process that logged `line` last logged any record.
-    last_record: Duration,
+    last_record_at: Duration,
 }
 
 impl ExitCandidate {
     /// Whether the process logged at most `max_records` after this line, and all of them within `max_delay`.
     fn is_near_end(&self, max_records: usize, max_delay: Duration) -> bool {
-        self.records_after <= max_records && self.last_record.saturating_sub(self.at) <= max_delay
+        self.records_after <= max_records && self.last_record_at.saturating_sub(self.at) <= max_delay
     }
 }
 
@@ -156,22 +156,22 @@ impl ExitCandidate {
 #[derive(Clone, Debug, Default)]
 pub struct ErrorTally {
     errors: BTreeMap<String, TalliedError>,
-    lines: u64,
+    record_count: u64,
     /// A record of several lines that is still being read, with its time and process.
-    open: Option<(OpenKlogRecord, Duration, Option<u32>)>,
+    open_record: Option<(OpenKlogRecord, Duration, Option<u32>)>,
     minor: MinorLines,
     sandboxes: SandboxLog,
     tunnels: TunnelLog,
     fatal: Option<ExitCandidate>,
     /// The first lines after `fatal`.
-    stack: Vec<String>,
+    lines_after_fatal: Vec<String>,
     shutdown: Option<ExitCandidate>,
     /// The number of log lines that look like a shutdown request. k3s logs a real request only once. So if there are
     /// several, they are assumed to be quotations, and none is reported as the cause of the exit.
-    shutdowns: u32,
+    shutdown_request_count: u32,
     last_error: Option<ExitCandidate>,
     version: Option<String>,
-    compaction: Option<TalliedError>,
+    failed_compaction: Option<TalliedError>,
     /// The keys of `config.yaml` that k3s does not know.
     pub(crate) skipped_keys: BTreeSet<String>,
 }
@@ -186,32 +186,33 @@ impl ErrorTally {
         *self = Self { sandboxes: std::mem::take(&mut self.sandboxes), ..Self::default() };
     }
 
-    /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
+    /// Adds the next line of the log. The lines of a multi-line klog record are collected, and counted as one record
+    /// when it ends. `line` must have no control characters, and `at` may come from any monotonic clock.
     pub fn add_line(&mut self, line: &str, at: Duration, pid: Option<u32>) {
-        let line = record::without_sql_query(zeta_bft_untrusted::truncate_at_word(line, MAX_LINE).trim_end());
-        if let Some((open, _, writer)) = &mut self.open
-            && *writer == pid
+        let line = record::without_sql_query(zeta_bft_untrusted::truncate_at_word(line, MAX_LINE_BYTES).trim_end());
+        if let Some((open, _, writer_pid)) = &mut self.open_record
+            && *writer_pid == pid
         {
             if !klog::is_continuation(line) {
-                self.flush();
+                self.flush_open_record();
             } else if let Some(record) = open.add_continuation(line) {
-                self.open = None;
+                self.open_record = None;
                 return self.count_record(&record, at, pid);
             }
         }
 
         match OpenKlogRecord::begin(line) {
             Some(open) => {
-                self.flush();
-                self.open = Some((open, at, pid));
+                self.flush_open_record();
+                self.open_record = Some((open, at, pid));
             }
             None => self.count_record(line, at, pid),
         }
     }
 
     /// Stops waiting for the end of a multi-line record, and counts only its first line.
-    pub(crate) fn flush(&mut self) {
-        if let Some((open, at, pid)) = self.open.take() {
+    pub(crate) fn flush_open_record(&mut self) {
+        if let Some((open, at, pid)) = self.open_record.take() {
             self.count_record(&open.first_line, at, pid);
         }
     }
@@ -232,15 +233,15 @@ impl ErrorTally {
         }
 
         if self.skipped_keys.len() < MAX_ERRORS {
-            self.skipped_keys.extend(record.skipped_key().map(str::to_owned));
+            self.skipped_keys.extend(record.unknown_config_key().map(str::to_owned));
         }
 
-        self.lines += 1;
+        self.record_count += 1;
         self.sandboxes.add_line(line, record.body, at);
         self.tunnels.add_line(line, record.body, at);
         let severity = record.severity;
-        let position = self.lines;
-        let seen = |line: &str, count| TalliedError {
+        let position = self.record_count;
+        let tallied = |line: &str, count| TalliedError {
             line: line.to_owned(),
             masked: OnceLock::new(),
             severity,
@@ -249,35 +250,37 @@ impl ErrorTally {
             position,
         };
         match record.compaction_succeeded() {
-            Some(true) => self.compaction = None,
-            Some(false) if self.compaction.is_none() => self.compaction = Some(seen(line, 1)),
+            Some(true) => self.failed_compaction = None,
+            Some(false) if self.failed_compaction.is_none() => self.failed_compaction = Some(tallied(line, 1)),
             Some(false) | None => {}
         }
 
-        if record.structured && record.severity != Severity::Fatal {
+        if record.is_structured && record.severity != Severity::Fatal {
             let candidates = [&mut self.fatal, &mut self.shutdown, &mut self.last_error];
             for earlier in candidates.into_iter().flatten().filter(|earlier| earlier.pid == pid) {
                 earlier.records_after += 1;
-                earlier.last_record = at;
+                earlier.last_record_at = at;
             }
         }
 
-        if self.stack.len() < panic::STACK_LINES && self.fatal.as_ref().is_some_and(|fatal| fatal.pid == pid) {
-            self.stack.push(line.to_owned());
+        if self.lines_after_fatal.len() < panic::MAX_STACK_LINES
+            && self.fatal.as_ref().is_some_and(|fatal| fatal.pid == pid)
+        {
+            self.lines_after_fatal.push(line.to_owned());
         }
 
-        let announced = self.fatal.as_ref().and_then(|earlier| panic::announcing_record(line, &earlier.line));
-        let line = announced.as_deref().unwrap_or(line);
-        let candidate = || Some(ExitCandidate { line: line.to_owned(), at, pid, records_after: 0, last_record: at });
+        let panic_announcement = self.fatal.as_ref().and_then(|earlier| panic::announcing_record(line, &earlier.line));
+        let line = panic_announcement.as_deref().unwrap_or(line);
+        let candidate = || Some(ExitCandidate { line: line.to_owned(), at, pid, records_after: 0, last_record_at: at });
         match record.severity {
             Severity::Routine => return self.minor.add_line(line, &record, at),
             Severity::Fatal => {
                 self.fatal = candidate();
                 self.last_error = candidate();
-                self.stack.clear();
+                self.lines_after_fatal.clear();
             }
             Severity::Error if is_shutdown_request(line) => {
-                self.shutdowns = self.shutdowns.saturating_add(1);
+                self.shutdown_request_count = self.shutdown_request_count.saturating_add(1);
                 self.shutdown = candidate();
                 self.last_error = candidate();
             }
@@ -291,7 +294,7 @@ impl ErrorTally {
             _ => 0,
         };
         self.evict_if_full(at);
-        self.errors.insert(key, seen(line, count.saturating_add(1)));
+        self.errors.insert(key, tallied(line, count.saturating_add(1)));
     }
 
     /// Evicts one error if the table is full. One-off errors go first, so that a flood of distinct lines does not hide
@@ -300,43 +303,48 @@ impl ErrorTally {
         if self.errors.len() < MAX_ERRORS {
             return;
         }
-        let worth =
-            |seen: &TalliedError| (seen.count > 1 && now.saturating_sub(seen.at) <= RECURRENCE_WINDOW, seen.position);
-        if let Some(key) = self.errors.iter().min_by_key(|(_, seen)| worth(seen)).map(|(key, _)| key.clone()) {
+        let keep_priority = |error: &TalliedError| {
+            (error.count > 1 && now.saturating_sub(error.at) <= RECURRENCE_WINDOW, error.position)
+        };
+        if let Some(key) = self.errors.iter().min_by_key(|(_, error)| keep_priority(error)).map(|(key, _)| key.clone())
+        {
             self.errors.remove(&key);
         }
     }
 
     /// Whether no log record has been counted.
     pub const fn is_empty(&self) -> bool {
-        self.lines == 0
+        self.record_count == 0
     }
 
-    /// The fatal line or shutdown request that ends the log, by the rules of [`crate::log::fatal`].
+    /// The line that explains an exit, with secrets masked: a fatal line that little output follows, or else a single
+    /// recent shutdown request. [`crate::log::fatal`] gives the reasons for these rules.
     pub fn fatal_line(&self) -> Option<String> {
-        let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_near_end(MAX_RECORDS_AFTER_FATAL, EXIT_DELAY));
+        let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_near_end(MAX_RECORDS_AFTER_FATAL, MAX_EXIT_DELAY));
         let shutdown = self
             .shutdown
             .as_ref()
-            .filter(|line| self.shutdowns == 1 && line.is_near_end(usize::MAX, MAX_SHUTDOWN_TIME));
+            .filter(|line| self.shutdown_request_count == 1 && line.is_near_end(usize::MAX, MAX_SHUTDOWN_TIME));
         let found = fatal.or(shutdown)?;
-        Some(mask_and_truncate(&panic::with_storage_function(&found.line, &self.stack)))
+        Some(mask_and_truncate(&panic::with_storage_function(&found.line, &self.lines_after_fatal)))
     }
 
-    /// Summarises the errors, with their ages measured at `now`.
+    /// Summarises the errors, with their ages measured at `now`. Failures come before messages about waiting, and then
+    /// the most repeated, most severe and newest first.
     pub fn summary(&self, now: Duration) -> RunLog {
         let mut errors: Vec<_> = self.errors.values().collect();
-        errors.sort_by_key(|seen| {
-            let repeats = if seen.count >= RECURRING_COUNT { seen.count } else { 0 };
-            Reverse((seen.severity > Severity::Waiting, repeats, seen.severity, seen.position))
+        errors.sort_by_key(|error| {
+            let repeats = if error.count >= RECURRING_COUNT { error.count } else { 0 };
+            Reverse((error.severity > Severity::Waiting, repeats, error.severity, error.position))
         });
 
-        let to_error_line = |seen: &TalliedError| ErrorLine {
-            line: seen.masked.get_or_init(|| mask_and_truncate(&seen.line)).clone(),
-            count: seen.count,
-            age: now.saturating_sub(seen.at),
+        let to_error_line = |error: &TalliedError| ErrorLine {
+            line: error.masked.get_or_init(|| mask_and_truncate(&error.line)).clone(),
+            count: error.count,
+            age: now.saturating_sub(error.at),
         };
-        let last = self.last_error.as_ref().filter(|last| last.is_near_end(EXIT_RECORDS, EXIT_DELAY));
+        let last =
+            self.last_error.as_ref().filter(|last| last.is_near_end(MAX_RECORDS_AFTER_EXIT_ERROR, MAX_EXIT_DELAY));
         let errors: Vec<_> = errors.into_iter().map(to_error_line).collect();
 
         RunLog {
@@ -345,7 +353,7 @@ impl ErrorTally {
             sandboxes: self.sandboxes.summary(now),
             tunnels: self.tunnels.summary(now),
             version: self.version.clone(),
-            compaction: self.compaction.as_ref().map(to_error_line),
+            compaction: self.failed_compaction.as_ref().map(to_error_line),
             last_error: self.fatal_line().or_else(|| last.map(|last| mask_and_truncate(&last.line))),
         }
     }

@@ -68,7 +68,7 @@ use zeta_bft_host::clock;
 
 /// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
 /// look like a hang. `/readyz` covers etcd.
-const LIVEZ: &str = "/livez?exclude=etcd";
+const LIVEZ_PATH: &str = "/livez?exclude=etcd";
 
 /// Within this many seconds of a certificate's expiry, k3s may be restarted to renew it. Matches the rule in
 /// `faults.toml`.
@@ -152,28 +152,28 @@ pub struct K3sObserver {
     supervisor: Option<SupervisorProber>,
     kubelet: Option<Endpoint>,
     kube_proxy: Option<Endpoint>,
-    others: Vec<Endpoint>,
-    disk: BlockingWorker<SampleFileReader, DiskFacts>,
+    other_servers: Vec<Endpoint>,
+    file_reader: BlockingWorker<SampleFileReader, DiskFacts>,
     has_collector: bool,
     identity: Result<Arc<TlsIdentity>, String>,
-    clock: Option<ClockSyncProber>,
+    clock_prober: Option<ClockSyncProber>,
     /// Whether the last sample found the API server ready.
     is_api_ready: bool,
-    pub(crate) needs_others: bool,
+    pub(crate) should_probe_other_servers: bool,
     /// Whether to probe the k3s servers directly. True if this node is a worker and its last Kubernetes API query
     /// failed.
-    needs_servers: bool,
+    should_query_servers_directly: bool,
     cut_off_since: Option<Timestamp>,
-    flannel: LinkWatch,
+    flannel_links: LinkWatch,
     pub(crate) network: pod_network::PodNetworkFacts,
     trends: ResourceTrends,
-    unseen: Vec<String>,
-    behind: bool,
+    read_errors: Vec<String>,
+    is_awaiting_collector: bool,
     /// When the collector's report began to lag. A restart of k3s does not reset it, or the wait would never end in a
     /// crash loop.
-    pub(crate) lags_since: Option<Timestamp>,
+    pub(crate) report_lags_since: Option<Timestamp>,
     /// The last invocation of k3s that was killed by a signal.
-    killed: Option<InvocationId>,
+    last_killed_run: Option<InvocationId>,
     /// The k3s options from `node.toml`, needed to update the probe addresses when the collector reports k3s's own
     /// configuration. With `None`, the addresses never change.
     config: Option<K3sConfig>,
@@ -184,11 +184,11 @@ pub struct K3sObserver {
     /// The fingerprint of k3s's binary and configuration, as the collector reported it at the last sample.
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
-    pub(crate) mistakes: Option<Vec<ConfigMistake>>,
+    pub(crate) config_mistakes: Option<Vec<ConfigMistake>>,
     restartable: Result<RestartFacts, RestartObjection>,
     has_lost_cni_file: bool,
     /// The sources that the last sample could not read, each with its error.
-    pub(crate) unreadable: BTreeMap<FactSource, String>,
+    pub(crate) unreadable_sources: BTreeMap<FactSource, String>,
     /// The names as which this host has registered.
     pub(crate) node_names: BTreeSet<String>,
     /// What the API server said, at the last sample, about the names that this host no longer has.
@@ -205,44 +205,44 @@ impl K3sObserver {
         config: Option<K3sConfig>,
     ) -> Result<Self, SettingsError> {
         settings.check()?;
-        let (api, kubelet, kube_proxy) = own_endpoints(&settings);
+        let (api, kubelet, kube_proxy) = local_endpoints(&settings);
         Ok(Self {
             api,
             supervisor: None,
             kubelet,
             kube_proxy,
-            others: settings
+            other_servers: settings
                 .others
                 .iter()
                 .map(|address| Endpoint::new(*address, None, settings.shared_connection_wait()))
                 .collect(),
             has_collector: collector.is_some(),
-            disk: BlockingWorker::new(SampleFileReader {
+            file_reader: BlockingWorker::new(SampleFileReader {
                 collector,
                 files: K3sFileChecker::new(&settings),
-                pins: IdentityLoader::new(&settings),
+                identity_loader: IdentityLoader::new(&settings),
             }),
             identity: Err("the CA file has not been read yet".to_owned()),
-            clock: settings.clock.then(ClockSyncProber::default),
+            clock_prober: settings.clock.then(ClockSyncProber::default),
             is_api_ready: false,
-            needs_others: false,
-            needs_servers: false,
+            should_probe_other_servers: false,
+            should_query_servers_directly: false,
             cut_off_since: None,
-            flannel: LinkWatch::default(),
+            flannel_links: LinkWatch::default(),
             network: pod_network::PodNetworkFacts::default(),
             trends: ResourceTrends::default(),
-            unseen: Vec::new(),
-            behind: false,
-            lags_since: None,
-            killed: None,
+            read_errors: Vec::new(),
+            is_awaiting_collector: false,
+            report_lags_since: None,
+            last_killed_run: None,
             config,
             setup: None,
             setup_run: None,
             fingerprint: None,
-            mistakes: None,
+            config_mistakes: None,
             restartable: Err(RestartObjection::Unseen),
             has_lost_cni_file: false,
-            unreadable: BTreeMap::new(),
+            unreadable_sources: BTreeMap::new(),
             node_names: BTreeSet::new(),
             former_nodes: Vec::new(),
             settings,
@@ -250,7 +250,7 @@ impl K3sObserver {
     }
 
     /// Points the probes at the addresses in k3s's own configuration, as the collector reports it.
-    fn follow_setup(&mut self, details: &RootDetails) {
+    fn retarget_probes(&mut self, details: &RootDetails) {
         let (Some(config), Some(setup)) = (&self.config, &details.setup) else { return };
         // Take k3s's configuration from the collector only once per run of k3s. A restarted collector reads the files
         // again, and may report edits that the running k3s has not loaded.
@@ -261,7 +261,7 @@ impl K3sObserver {
         self.setup_run.clone_from(&details.run);
         if self.setup.as_ref() != Some(setup) {
             self.settings = setup.probe_settings(config);
-            (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);
+            (self.api, self.kubelet, self.kube_proxy) = local_endpoints(&self.settings);
             self.setup = Some(setup.clone());
         }
         self.supervisor = setup
@@ -297,8 +297,8 @@ impl K3sObserver {
         };
         let former =
             self.node_names.iter().filter(|name| self.is_api_ready && self.settings.node.as_ref() != Some(name));
-        let asking: Vec<_> = former.map(|name| Box::pin(ask(name))).collect();
-        join_all(asking).await
+        let queries: Vec<_> = former.map(|name| Box::pin(ask(name))).collect();
+        join_all(queries).await
     }
 
     /// The hosts of k3s's external datastore.
@@ -308,19 +308,19 @@ impl K3sObserver {
 
     /// Sends the API query directly to a worker's servers, bypassing its load balancer. Returns the first server that
     /// answers, or a message for the operator. `None` unless the worker's last API query failed.
-    async fn query_servers_directly(&self, known: &[SocketAddr]) -> Option<Result<SocketAddr, String>> {
-        if !self.needs_servers {
+    async fn query_servers_directly(&self, known_servers: &[SocketAddr]) -> Option<Result<SocketAddr, String>> {
+        if !self.should_query_servers_directly {
             return None;
         }
 
-        let servers: BTreeSet<_> = known.iter().chain(&self.settings.others).copied().collect();
+        let servers: BTreeSet<_> = known_servers.iter().chain(&self.settings.others).copied().collect();
         let ask = async |address: SocketAddr| {
             let (probe, _) =
                 self.query_api(&Endpoint::new(address, None, self.settings.shared_connection_wait())).await;
             matches!(probe, Some(Probe::Status { code: 200 | 401 | 403 | 404, .. })).then_some(address)
         };
-        let asking: Vec<_> = servers.iter().map(|address| Box::pin(ask(*address))).collect();
-        let answering = join_all(asking).await.into_iter().flatten().next();
+        let queries: Vec<_> = servers.iter().map(|address| Box::pin(ask(*address))).collect();
+        let answering = join_all(queries).await.into_iter().flatten().next();
         Some(answering.ok_or_else(|| {
             format!(
                 "whether only k3s is cut off: none of the known servers {servers:?} answers directly. The agents' unit \
@@ -329,25 +329,25 @@ impl K3sObserver {
         }))
     }
 
-    /// Looks for evidence that a worker's k3s has lost contact with its servers. `server` is one that has just answered
-    /// a direct query, if any did.
-    fn detect_cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
+    /// Detects that a worker's k3s has lost contact with its servers: its API query fails although `answering_server`
+    /// has just answered directly, or its kubelet runs while the Node's Ready condition is Unknown.
+    fn detect_cut_off(&mut self, sample: &Sample, answering_server: Option<SocketAddr>) -> Option<CutOff> {
         // A `k3s server` with its API server disabled is probed like a worker. Do not count it as one here, because it
         // may be an etcd member.
         let is_worker = self.settings.role == NodeRole::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
-        self.needs_servers = is_worker && sample.failed_api_query().is_some();
-        let server = if self.needs_servers { server } else { None };
+        self.should_query_servers_directly = is_worker && sample.failed_api_query().is_some();
+        let answering_server = if self.should_query_servers_directly { answering_server } else { None };
 
         let ready = sample.conditions.as_deref().and_then(|conditions| node::find_condition(conditions, "Ready"));
         let is_ready_unknown = is_worker && sample.kubelet.is_ok() && ready.is_some_and(|ready| ready.status.is_none());
-        if server.is_none() && !is_ready_unknown {
+        if answering_server.is_none() && !is_ready_unknown {
             self.cut_off_since = None;
             return None;
         }
 
         let since = *self.cut_off_since.get_or_insert(sample.at);
         // Cap the duration at `sample.age`, so that it starts from zero after a k3s restart or a suspend.
-        Some(CutOff { server, lasted: sample.at.saturating_since(since).min(sample.age?) })
+        Some(CutOff { server: answering_server, lasted: sample.at.saturating_since(since).min(sample.age?) })
     }
 
     /// The API server, node name and credential of the last sample.
@@ -377,7 +377,7 @@ impl K3sObserver {
 
     /// One message for each thing that the last sample could not read.
     pub fn unseen(&self) -> &[String] {
-        &self.unseen
+        &self.read_errors
     }
 
     /// Whether the last sample should be repeated shortly, because it may lack k3s's fatal log line. This happens when
@@ -386,94 +386,96 @@ impl K3sObserver {
     /// Also true after an exit if the collector's report is rejected or systemd's journal is unreadable. Always false
     /// without a collector, and once the report has lagged for 20 s.
     pub fn is_behind(&self) -> bool {
-        self.behind
+        self.is_awaiting_collector
     }
 
-    /// Takes one health sample of k3s. The `unit` callback returns the unit's current run. It is called before and
-    /// after probing, to detect a restart in between.
-    pub(crate) async fn take_sample(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Sample {
-        let before = unit();
+    /// Takes one health sample of k3s. The `current_run` callback returns the unit's current run. It is called before
+    /// and after probing, to detect a restart in between.
+    pub(crate) async fn take_sample(&mut self, current_run: impl Fn() -> Option<UnitRun>) -> Sample {
+        let run_before = current_run();
         let mut details = RootDetails::default();
-        let mut root = self.read_root_facts(&mut details).await;
-        self.follow_setup(&details);
-        let clock_synchronised = self.clock.as_mut().and_then(ClockSyncProber::poll_synchronised);
+        let mut root_facts = self.read_root_facts(&mut details).await;
+        self.retarget_probes(&details);
+        let clock_synchronised = self.clock_prober.as_mut().and_then(ClockSyncProber::poll_synchronised);
 
         let this = &*self;
-        let limit = this.settings.limit;
+        let timeout = this.settings.limit;
         let api = async |path: &str| match this.settings.role {
-            NodeRole::Server => request::probe_https(&this.api, &this.identity, path, limit).await,
+            NodeRole::Server => request::probe_https(&this.api, &this.identity, path, timeout).await,
             NodeRole::Agent => Probe::Off,
         };
         let ping = async || match &this.supervisor {
-            Some(supervisor) => Box::pin(supervisor.ping(&this.identity, limit)).await,
+            Some(supervisor) => Box::pin(supervisor.ping(&this.identity, timeout)).await,
             None => api("/ping").await,
         };
         let readiness = async || match this.settings.role {
-            NodeRole::Server => request::probe_readyz(&this.api, &this.identity, this.settings.readyz_limit()).await,
+            NodeRole::Server => request::probe_readyz(&this.api, &this.identity, this.settings.readyz_timeout()).await,
             NodeRole::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
-        let (ping, livez, readyz, (api_query, status), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
+        let (ping, livez, readyz, (api_query, status), kubelet, kube_proxy, others, direct_answer, former_nodes) = tokio::join!(
             ping(),
-            api(LIVEZ),
+            api(LIVEZ_PATH),
             readiness(),
             this.query_api(&this.api),
-            request::probe_http(this.kubelet.as_ref(), "/healthz", limit),
-            request::probe_http(this.kube_proxy.as_ref(), "/livez", limit),
+            request::probe_http(this.kubelet.as_ref(), "/healthz", timeout),
+            request::probe_http(this.kube_proxy.as_ref(), "/livez", timeout),
             this.probe_other_servers(),
             this.query_servers_directly(&details.servers),
             this.query_former_nodes(),
         );
         self.former_nodes = former_nodes;
 
-        let after = unit();
-        let is_same_run = before.map(|before| before.run) == after.map(|after| after.run);
-        if self.is_report_outdated(&root, after) {
-            root = self.read_root_facts(&mut details).await;
+        let run_after = current_run();
+        let is_same_run = run_before.map(|unit| unit.run) == run_after.map(|unit| unit.run);
+        if self.is_report_outdated(&root_facts, run_after) {
+            root_facts = self.read_root_facts(&mut details).await;
         }
-        self.behind = self.waits_for_collector(&root, after);
-        if let Some(killed) = [after, before].into_iter().flatten().find(|unit| unit.killed) {
-            self.killed = Some(killed.run.invocation);
+        self.is_awaiting_collector = self.should_wait_for_collector(&root_facts, run_after);
+        if let Some(killed) = [run_after, run_before].into_iter().flatten().find(|unit| unit.killed) {
+            self.last_killed_run = Some(killed.run.invocation);
         }
 
-        let RootFacts { files, fatal, .. } = root;
+        let RootFacts { files, fatal, .. } = root_facts;
         let mut certificates = files.certificates;
         if let Ok(identity) = &self.identity {
             certificates.extend(identity.authorities.iter().cloned());
         }
         certificates.extend(self.api.server_certificate());
-        let ca_start = self.identity.as_ref().ok().and_then(|identity| identity.ca_start);
+        let ca_start = self.identity.as_ref().ok().and_then(|identity| identity.ca_not_before);
 
         let unix = clock::since_unix_epoch().as_secs();
-        let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
-        self.needs_others =
-            fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL_SECONDS);
+        let any_probe_fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
+        self.should_probe_other_servers =
+            any_probe_fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL_SECONDS);
 
         let (conditions, addresses) = status.map(|status| (status.conditions, status.addresses)).unzip();
         self.network.update(&details, addresses);
         self.fingerprint = details.fingerprint.take();
-        self.mistakes = details.mistakes.take();
+        self.config_mistakes = details.mistakes.take();
         let logged_by = details.run.as_deref().and_then(parse_invocation_id);
-        if logged_by == self.killed {
+        if logged_by == self.last_killed_run {
             details.log.last_error = None;
         }
 
-        self.unseen = [files.unseen, details.unseen].concat();
-        self.unseen.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
-        let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
-        self.unseen.extend(server.clone().and_then(Result::err));
+        self.read_errors = [files.unseen, details.unseen].concat();
+        self.read_errors.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
+        let mismatches =
+            self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.describe_mismatches(config));
+        self.read_errors.extend(direct_answer.clone().and_then(Result::err));
 
         let at = clock::now();
-        let sampled_run = if is_same_run { after } else { None };
+        let sampled_run = if is_same_run { run_after } else { None };
         let run = sampled_run.map(|unit| unit.run);
         let is_report_current = logged_by == run.map(|run| run.invocation);
 
-        let created = if is_report_current { details.flannel } else { None };
-        let invalid_file = self.mistakes.iter().flatten().find_map(|mistake| match mistake {
+        let flannel_setup = if is_report_current { details.flannel } else { None };
+        let invalid_file = self.config_mistakes.iter().flatten().find_map(|mistake| match mistake {
             ConfigMistake::Invalid { file, .. } => Some(file.as_str()),
             ConfigMistake::UnknownKey { .. } => None,
         });
-        let lost_link = created.and_then(|created| self.flannel.find_lost_link(at, &created, invalid_file));
+        let lost_link =
+            flannel_setup.and_then(|flannel_setup| self.flannel_links.find_lost_link(at, &flannel_setup, invalid_file));
 
         let sample = Sample {
             at,
@@ -492,8 +494,8 @@ impl K3sObserver {
             mounts: files.mounts,
             clock_synchronised,
             unix,
-            fatal: fatal.filter(|fatal| Some(fatal.run) != self.killed),
-            others: count_others(&others),
+            fatal: fatal.filter(|fatal| Some(fatal.run) != self.last_killed_run),
+            others: count_probed_and_failing(&others),
             other_answers: others,
             split: None,
             awaits_server: false,
@@ -513,7 +515,7 @@ impl K3sObserver {
             starved: None,
             etcd: details.etcd,
         };
-        self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
+        self.should_probe_other_servers |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
 
         let is_reported = details.setup.is_some() && is_report_current;
         self.restartable = if is_reported {
@@ -523,7 +525,7 @@ impl K3sObserver {
         };
         self.has_lost_cni_file = is_reported && details.has_lost_cni_file;
         self.is_api_ready = matches!(sample.readiness_probe(), Some(Probe::Status { code: 200 | 404, .. }));
-        Sample { cut_off: self.detect_cut_off(&sample, server.and_then(Result::ok)), ..sample }
+        Sample { cut_off: self.detect_cut_off(&sample, direct_answer.and_then(Result::ok)), ..sample }
     }
 
     /// A message for the operator if the API query could not be made, or if the request for the Node object got a 4xx
@@ -538,35 +540,35 @@ impl K3sObserver {
         }
     }
 
-    /// Probes `/readyz` on the other nodes' API servers, if `needs_others` is set.
+    /// Probes `/readyz` on the other nodes' API servers, if the last sample called for that.
     async fn probe_other_servers(&self) -> Vec<(SocketAddr, Probe)> {
-        if !self.needs_others {
+        if !self.should_probe_other_servers {
             return Vec::new();
         }
-        let limit = self.settings.readyz_limit();
-        let asking = self.others.iter().map(|other| request::probe_readyz(other, &self.identity, limit));
-        let answers = join_all(asking).await;
+        let timeout = self.settings.readyz_timeout();
+        let queries = self.other_servers.iter().map(|other| request::probe_readyz(other, &self.identity, timeout));
+        let answers = join_all(queries).await;
         self.settings.others.iter().copied().zip(answers).collect()
     }
 
     /// Asks this server and its `others` which cluster they belong to. Returns `None` without `others` or a CA.
     pub(crate) async fn ask_peers(&self) -> Option<peers::PeerRound> {
-        if self.others.is_empty() {
+        if self.other_servers.is_empty() {
             return None;
         }
         let identity = self.identity.as_ref().ok()?;
-        Some(peers::PeerRound::query_servers(&self.api, &self.others, identity).await)
+        Some(peers::PeerRound::query_servers(&self.api, &self.other_servers, identity).await)
     }
 
     /// Whether the collector's facts lag, and have done so for less than [`COLLECTOR_WAIT`].
-    fn waits_for_collector(&mut self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
+    fn should_wait_for_collector(&mut self, root_facts: &RootFacts, unit: Option<UnitRun>) -> bool {
         let now = clock::now();
-        if self.is_report_outdated(root, unit) {
-            return now.saturating_since(*self.lags_since.get_or_insert(now)) < COLLECTOR_WAIT;
+        if self.is_report_outdated(root_facts, unit) {
+            return now.saturating_since(*self.report_lags_since.get_or_insert(now)) < COLLECTOR_WAIT;
         }
 
-        if root.journal {
-            self.lags_since = None;
+        if root_facts.journal {
+            self.report_lags_since = None;
         }
         false
     }
@@ -577,8 +579,12 @@ impl K3sObserver {
     fn is_report_outdated(&self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
         let Some(unit) = unit.filter(|unit| !unit.killed) else { return false };
         let expected = SeenRun { invocation: unit.run.invocation, goes_on: unit.age.is_some() };
+        let is_journal_unreadable = self.has_collector && !root.journal;
+        if is_journal_unreadable {
+            return !expected.goes_on;
+        }
+
         match root.run {
-            _ if self.has_collector && !root.journal => !expected.goes_on,
             Some(run) => run != expected,
             // The collector started after k3s had exited and never saw an invocation, so there is nothing to wait for.
             None => false,
@@ -590,15 +596,15 @@ impl K3sObserver {
     async fn read_root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
-        let Some(read) = self.disk.run_with_timeout(wait, SampleFileReader::read).await else {
+        let Some(read) = self.file_reader.run_with_timeout(wait, SampleFileReader::read).await else {
             let files = FileFacts::timed_out(K3sSettings::FILES_WAIT);
-            self.unreadable.insert(FactSource::Files, files.unseen.concat());
+            self.unreadable_sources.insert(FactSource::Files, files.unseen.concat());
             return RootFacts { files, ..RootFacts::default() };
         };
 
         *details = read.details;
         self.identity = read.identity;
-        self.unreadable = read.unreadable;
+        self.unreadable_sources = read.unreadable;
         read.root
     }
 }
@@ -607,7 +613,7 @@ impl K3sObserver {
 struct SampleFileReader {
     collector: Option<CollectedFile>,
     files: K3sFileChecker,
-    pins: IdentityLoader,
+    identity_loader: IdentityLoader,
 }
 
 impl SampleFileReader {
@@ -638,7 +644,7 @@ impl SampleFileReader {
             }
             None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
         };
-        DiskFacts { root, details, identity: self.pins.refresh(), unreadable }
+        DiskFacts { root, details, identity: self.identity_loader.refresh(), unreadable }
     }
 }
 
@@ -646,6 +652,7 @@ impl SampleFileReader {
 fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<FactSource, String> {
     // The collector adds the journal's error last.
     let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
+    // Every read of the files that finishes gives a fingerprint.
     let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
 
     [(FactSource::Log, log), (FactSource::Files, files)]
@@ -656,16 +663,16 @@ fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap
 
 /// Counts the other servers that were probed, and those that fail, for [`Sample::others`]. A server that cannot be
 /// verified is in neither count.
-fn count_others(answers: &[(SocketAddr, Probe)]) -> (u32, u32) {
+fn count_probed_and_failing(answers: &[(SocketAddr, Probe)]) -> (u32, u32) {
     let judged = answers.iter().filter(|(_, probe)| probe.answers() || probe.fails());
     judged.fold((0, 0), |(asked, failing), (_, probe)| (asked + 1, failing + u32::from(probe.fails())))
 }
 
 /// The API server, kubelet and kube-proxy of this node.
-fn own_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<Endpoint>) {
+fn local_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<Endpoint>) {
     let listeners = settings.listener_uid.map(ListenerLookup::expecting_uid);
-    let own = |address| Endpoint::new(address, listeners.clone(), settings.shared_connection_wait());
-    (own(settings.address), settings.kubelet.map(own), settings.kube_proxy.map(own))
+    let endpoint = |address| Endpoint::new(address, listeners.clone(), settings.shared_connection_wait());
+    (endpoint(settings.address), settings.kubelet.map(endpoint), settings.kube_proxy.map(endpoint))
 }
 
 /// The address from which this host reaches `destination`. No packet is sent.

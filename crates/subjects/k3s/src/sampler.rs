@@ -13,7 +13,7 @@ use crate::advice::changes::ChangeSummary;
 use crate::advice::changes::record::StabilityRecord;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, CredentialMonitor};
-use crate::advice::dns::{self as dns_advice, DnsPath};
+use crate::advice::dns::{self as dns_advice, DnsRoute};
 use crate::advice::observation::Observation;
 use crate::advice::peers::PeerMonitor;
 use crate::advice::pods::{PodWatcher, SandboxHealth};
@@ -23,7 +23,7 @@ use crate::advice::unreadable::UnreadableSources;
 use crate::advice::{conditions, eviction, spare_address};
 use crate::collector::report::CollectedFile;
 use crate::decision::classify::{Finding, ObservedUnit};
-use crate::decision::{Decider, Decision, DecisionInput, causes, restart_trial};
+use crate::decision::{Decision, DecisionInput, K3sDecider, causes, restart_trial};
 use crate::probes::peers::{self, MembershipWatch};
 use crate::probes::sample::Sample;
 use crate::probes::server_wait::ServerRestartWait;
@@ -80,39 +80,39 @@ pub struct K3sSampler {
     subject: SubjectName,
     exit_zero: ExitZero,
     observer: K3sObserver,
-    decider: Decider,
+    decider: K3sDecider,
     credential: CredentialMonitor,
     starvation: StarvationDetector,
-    record: Option<StabilityRecord>,
-    /// What the agent has learnt about this node. It survives a restart of the agent only if there is a `record`.
+    stability_record: Option<StabilityRecord>,
+    /// What the agent has learnt about this node. It survives a restart of the agent only in a stability record.
     experience: NodeExperience,
-    service: service::ServiceMonitor,
+    service_monitor: service::ServiceMonitor,
     service_rounds: watch::Sender<Option<ServiceRound>>,
     membership: MembershipWatch,
     peers: PeerMonitor,
     server_wait: ServerRestartWait,
     tunnels: TunnelMonitor,
-    dns: dns::DnsProber,
+    dns_prober: dns::DnsProber,
     dns_reading: Option<dns::DnsReading>,
     dns_monitor: dns_advice::DnsMonitor,
     pod_network: pod_network::PodNetworkWatch,
     renames: RenameMonitor,
     unreadable: UnreadableSources,
     /// Tells the pod watcher and the Service's prober where and how to connect.
-    target: watch::Sender<Option<ApiTarget>>,
+    api_target: watch::Sender<Option<ApiTarget>>,
     sandboxes: watch::Sender<SandboxHealth>,
-    every: Duration,
+    sample_interval: Duration,
     config: K3sConfig,
     has_credential: bool,
     unit: Option<UnitState>,
     /// When the unit entered its current state.
-    since: Timestamp,
-    last: Option<Sample>,
+    unit_state_since: Timestamp,
+    last_sample: Option<Sample>,
     suspend: SuspendWatch,
     /// When the node last resumed from suspend.
-    resumed: Option<Timestamp>,
+    resumed_at: Option<Timestamp>,
     /// The rule and class of the last finding that was logged, and whether it was withheld.
-    logged: Option<(String, Option<FaultClass>, bool)>,
+    last_logged_finding: Option<(String, Option<FaultClass>, bool)>,
 }
 
 impl K3sSampler {
@@ -124,71 +124,71 @@ impl K3sSampler {
         config: &K3sConfig,
         collector: Option<CollectedFile>,
         record: Option<StabilityRecord>,
-        restart: restart_trial::TrialRestartPolicy,
+        restart_policy: restart_trial::TrialRestartPolicy,
     ) -> Result<Self, SettingsError> {
         let settings = config.observer();
         Ok(Self {
             subject,
             exit_zero,
-            every: settings.interval,
+            sample_interval: settings.interval,
             config: config.clone(),
             has_credential: config.credential != ApiCredential::Nobody,
             // Only the collector reads the log.
             sandboxes: watch::Sender::new(if collector.is_some() {
                 SandboxHealth::Unknown
             } else {
-                SandboxHealth::Quiet
+                SandboxHealth::NoFailures
             }),
             observer: K3sObserver::start(settings, collector, Some(config.clone()))?,
-            decider: Decider::new(config, restart),
+            decider: K3sDecider::new(config, restart_policy),
             credential: CredentialMonitor::new(config),
             starvation: StarvationDetector::default(),
             experience: record.as_ref().map(StabilityRecord::experience).unwrap_or_default(),
-            record,
-            service: service::ServiceMonitor::new(config.grace),
+            stability_record: record,
+            service_monitor: service::ServiceMonitor::new(config.grace),
             service_rounds: watch::Sender::new(None),
             membership: MembershipWatch::default(),
             peers: PeerMonitor::new(config.role == NodeRole::Server && !config.others.is_empty()),
             server_wait: ServerRestartWait::default(),
             tunnels: TunnelMonitor::new(config),
-            dns: dns::DnsProber::default(),
+            dns_prober: dns::DnsProber::default(),
             dns_reading: None,
             dns_monitor: dns_advice::DnsMonitor::default(),
             pod_network: pod_network::PodNetworkWatch::new(config),
             renames: RenameMonitor::default(),
             unreadable: UnreadableSources::new(config.grace),
-            target: watch::Sender::new(None),
+            api_target: watch::Sender::new(None),
             unit: None,
-            since: clock::now(),
-            last: None,
+            unit_state_since: clock::now(),
+            last_sample: None,
             suspend: SuspendWatch::begin(),
-            resumed: None,
-            logged: None,
+            resumed_at: None,
+            last_logged_finding: None,
         })
     }
 
     /// A watcher for this node's pods. It uses the same API server and credential as the samples.
     pub fn pod_watcher(&self, settings: PodSettings) -> PodWatcher {
-        PodWatcher::new(settings, self.config.role, self.target.subscribe(), self.sandboxes.subscribe())
+        PodWatcher::new(settings, self.config.role, self.api_target.subscribe(), self.sandboxes.subscribe())
     }
 
     /// Samples until `challenges` is closed. Each challenge triggers a sample at once.
     pub async fn run(mut self, mut agent: impl SamplerHost, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut ticks = interval(self.every);
+        let mut ticks = interval(self.sample_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = 0;
 
         let mut prober = JoinSet::new();
         if self.has_credential {
-            prober.spawn(service::prober::run(self.target.subscribe(), self.service_rounds.clone()));
+            prober.spawn(service::prober::run(self.api_target.subscribe(), self.service_rounds.clone()));
         }
 
         loop {
             let mut challenge = None;
-            let retry = (1..=MAX_RETRIES).contains(&retries);
+            let should_retry = (1..=MAX_RETRIES).contains(&retries);
             tokio::select! {
                 biased;
-                asked = challenges.recv() => match asked {
+                received = challenges.recv() => match received {
                     Some(nonce) => challenge = Some(nonce),
                     None => return,
                 },
@@ -199,17 +199,18 @@ impl K3sSampler {
                     retries = 0;
                     self.reclassify(&agent).await;
                 }
-                () = tokio::time::sleep(RETRY_DELAY), if retry => {}
+                () = tokio::time::sleep(RETRY_DELAY), if should_retry => {}
                 _ = ticks.tick() => retries = 0,
             }
 
             self.refresh_unit(&agent);
             // Box this 40 KiB future. Otherwise it would be stored inline in its callers' futures, and take up stack in
             // every agent, even on a node without k3s.
-            let Some(complete) = Box::pin(self.sample_and_report(&mut agent, &mut challenges, challenge)).await else {
+            let Some(is_complete) = Box::pin(self.sample_and_report(&mut agent, &mut challenges, challenge)).await
+            else {
                 return;
             };
-            retries = if complete { 0 } else { retries + 1 };
+            retries = if is_complete { 0 } else { retries + 1 };
         }
     }
 
@@ -234,11 +235,11 @@ impl K3sSampler {
             }
             self.detect_resume();
             let initial_phase = unit_phase(self.unit);
-            let resumed = self.resumed;
-            let has_time = challenge.is_none();
+            let resumed = self.resumed_at;
+            let has_time_for_peers = challenge.is_none();
             let sampling = pin!(async {
                 let sample = self.observer.take_sample(|| to_unit_run(unit_source.unit()?, resumed)).await;
-                let peers = if has_time && self.membership.is_round_due(&sample) {
+                let peers = if has_time_for_peers && self.membership.is_round_due(&sample) {
                     self.observer.ask_peers().await
                 } else {
                     None
@@ -247,7 +248,7 @@ impl K3sSampler {
             });
             tokio::select! {
                 biased;
-                asked = challenges.recv() => challenge = Some(asked?),
+                received = challenges.recv() => challenge = Some(received?),
                 sample = sampling => break sample,
                 () = wait_for_phase_change(agent, initial_phase) => {}
             }
@@ -256,10 +257,10 @@ impl K3sSampler {
         sample.starved = self.detect_starvation(&sample).await;
         self.add_cluster_state(&mut sample, peers.as_ref());
         let round = self.service_rounds.borrow().clone();
-        let outage = self.service.record_round(&sample, round, &mut self.experience);
+        let outage = self.service_monitor.record_round(&sample, round, &mut self.experience);
         sample.service_outage = if self.has_credential { outage } else { None };
         self.probe_pod_network(&mut sample);
-        self.observer.needs_others |= sample.service_outage.is_some() || !sample.host_faults.is_empty();
+        self.observer.should_probe_other_servers |= sample.service_outage.is_some() || !sample.host_faults.is_empty();
 
         self.refresh_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
@@ -269,22 +270,24 @@ impl K3sSampler {
             sample.run = None;
         }
 
-        let loaded = self.observer.api_target().identity.map(|identity| identity.expires);
-        self.credential.note_sample(&sample, self.unit.as_ref(), loaded);
+        let loaded_expiry = self.observer.api_target().identity.map(|identity| identity.certificate_expiry);
+        self.credential.note_sample(&sample, self.unit.as_ref(), loaded_expiry);
         let finding = self.classify_and_report(agent, &sample, challenge).await;
         if let (Some(finding), Some(unit)) = (finding, self.unit) {
             self.decider.record_sample(&finding, &sample, &unit);
         }
 
         self.publish_warnings(agent.board(), &sample);
-        if let Some(save) = self.record.as_mut().and_then(|record| record.pending_write(&self.experience)) {
+        if let Some(save) =
+            self.stability_record.as_mut().and_then(|record| record.take_pending_write(&self.experience))
+        {
             tokio::task::spawn_blocking(save);
         }
-        self.target.send_replace(Some(self.observer.api_target()));
+        self.api_target.send_replace(Some(self.observer.api_target()));
         agent.measure(&sample);
 
         let is_complete = sample.run.is_some();
-        self.last = Some(sample);
+        self.last_sample = Some(sample);
         Some(is_complete)
     }
 
@@ -304,17 +307,17 @@ impl K3sSampler {
 
     /// Polls the cluster's DNS, unless the operator ignores that rule, and adds the host's network faults to `sample`.
     fn probe_pod_network(&mut self, sample: &mut Sample) {
-        let passed = &mut self.experience.dns;
+        let last_successful_query = &mut self.experience.dns;
         let facts = &self.observer.network;
 
         let is_dns_ignored = self.config.ignored.iter().any(|name| name == CLUSTER_DNS_RULE);
-        let wanted = if is_dns_ignored { None } else { facts.dns.clone().or_else(|| passed.clone()) };
-        self.dns_reading = wanted.map(|dns| self.dns.poll(sample.at, dns, passed));
+        let dns_query = if is_dns_ignored { None } else { facts.dns.clone().or_else(|| last_successful_query.clone()) };
+        self.dns_reading = dns_query.map(|dns| self.dns_prober.poll(sample.at, dns, last_successful_query));
         self.pod_network.add_host_faults(
             sample,
             facts,
             self.dns_reading.as_ref(),
-            self.decider.table(),
+            self.decider.rule_table(),
             &mut self.experience,
         );
     }
@@ -323,7 +326,7 @@ impl K3sSampler {
     /// read `/proc`.
     async fn detect_starvation(&mut self, sample: &Sample) -> Option<SilenceExcuse> {
         let main_pid = match self.unit.and_then(|unit| unit.main_pid) {
-            Some(main_pid) if sample.has_time_out() => main_pid,
+            Some(main_pid) if sample.has_timed_out_probe() => main_pid,
             _ => {
                 self.starvation = StarvationDetector::default();
                 return None;
@@ -331,7 +334,7 @@ impl K3sSampler {
         };
 
         match self.starvation.observe(ServiceProcesses::Main(main_pid)).await {
-            ProcessCondition::Kept(kept) => Some(kept),
+            ProcessCondition::CouldNotRun(kept) => Some(kept),
             ProcessCondition::Stuck => Some(SilenceExcuse::Blocked),
             ProcessCondition::Running | ProcessCondition::Stopped => None,
         }
@@ -341,7 +344,7 @@ impl K3sSampler {
     fn publish_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.config.grace);
         let unknown = conditions::inconclusive_names(sample.conditions.as_deref().unwrap_or_default(), is_starting);
-        board.set_unknown(PageCause::NodeCondition, unknown);
+        board.set_unchecked_keys(PageCause::NodeCondition, unknown);
         board.set(
             PageCause::NodeCondition,
             sample.conditions.as_deref().and_then(|all| conditions::warnings(all, is_starting)),
@@ -354,11 +357,11 @@ impl K3sSampler {
             PageCause::Credential,
             self.credential.credential_warnings(self.observer.api_target().node.as_deref()),
         );
-        board.set_checked(PageCause::K3sPeer, self.peers.checked.clone());
+        board.set_check_result(PageCause::K3sPeer, self.peers.latest_warnings.clone());
 
-        let is_log_read = !self.observer.unreadable.contains_key(&FactSource::Log);
+        let is_log_read = !self.observer.unreadable_sources.contains_key(&FactSource::Log);
         let tunnels = self.tunnels.check(sample);
-        board.set_checked(PageCause::K3sTunnel, if is_log_read { tunnels } else { None });
+        board.set_check_result(PageCause::K3sTunnel, if is_log_read { tunnels } else { None });
 
         self.publish_failing_checks(board, sample);
         self.publish_config_warnings(board, sample);
@@ -367,11 +370,12 @@ impl K3sSampler {
             self.sandboxes.send_replace(SandboxHealth::from_log(log, sample.age));
         }
 
-        if let Some(write) = board.pending_write(sample.at) {
+        if let Some(write) = board.take_pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }
     }
 
+    /// Updates the warning about the cluster's DNS from the latest query.
     fn publish_dns_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let Some(reading) = &self.dns_reading else {
             // The probe is off. If it is turned on again, a failure must last its full time.
@@ -381,7 +385,7 @@ impl K3sSampler {
 
         let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
         let has_peers = self.pod_network.has_peers() || !self.config.others.is_empty();
-        let path = if has_peers { DnsPath::BetweenNodes { backend } } else { DnsPath::Local };
+        let path = if has_peers { DnsRoute::BetweenNodes { backend } } else { DnsRoute::Local };
         board.set(
             PageCause::ClusterDns,
             self.dns_monitor.warnings(sample, reading, path, &mut self.experience.is_dns_down),
@@ -390,10 +394,10 @@ impl K3sSampler {
 
     /// Warns about the agent's own checks that cannot run, such as an unreadable log or a blocked probe.
     fn publish_failing_checks(&mut self, board: &WarningBoard, sample: &Sample) {
-        let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
-        let lost = self.record.as_ref().map(StabilityRecord::lost_addresses).unwrap_or_default();
-        warnings.extend(self.service.blind_spot_warning(sample.at, self.config.data(), &lost));
-        if self.has_credential && self.service.is_undecided(sample.at) {
+        let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable_sources);
+        let lost_addresses = self.stability_record.as_ref().map(StabilityRecord::lost_addresses).unwrap_or_default();
+        warnings.extend(self.service_monitor.blind_spot_warning(sample.at, self.config.data(), &lost_addresses));
+        if self.has_credential && self.service_monitor.is_undecided(sample.at) {
             undecided.push(service::WARNING_KEY.to_owned());
         }
         if sample.age.is_some_and(|age| age >= self.config.grace) {
@@ -407,33 +411,33 @@ impl K3sSampler {
             None => undecided.push(credential::PROBES_KEY.to_owned()),
         }
 
-        board.set_unknown(PageCause::CheckFails, undecided);
+        board.set_unchecked_keys(PageCause::CheckFails, undecided);
         board.set(PageCause::CheckFails, Some(warnings));
     }
 
     /// Warns about mistakes in k3s's configuration, a renamed node, the clock and lost spare addresses.
     fn publish_config_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
-        let registered = if sample.conditions.is_some() { self.observer.api_target().node } else { None };
+        let registered_name = if sample.conditions.is_some() { self.observer.api_target().node } else { None };
         let names = &mut self.experience.nodes;
-        let renamed =
-            registered.and_then(|name| self.renames.warnings(sample.at, names, &name, &self.observer.former_nodes));
-        let clock_warnings = clock_advice::warnings(sample, self.decider.table());
+        let renamed = registered_name
+            .and_then(|name| self.renames.warnings(sample.at, names, &name, &self.observer.former_nodes));
+        let clock_warnings = clock_advice::warnings(sample, self.decider.rule_table());
 
         let mut undecided = Vec::new();
         if renamed.is_none() && names.len() > 1 {
             undecided.extend(names.iter().map(|name| renamed::warning_key(name)));
         }
         if clock_warnings.is_none() {
-            undecided.push(clock_advice::KEY.to_owned());
+            undecided.push(clock_advice::WARNING_KEY.to_owned());
         }
-        board.set_unknown(PageCause::K3sConfig, undecided);
+        board.set_unchecked_keys(PageCause::K3sConfig, undecided);
 
         let addresses = self.pod_network.lost_spare_addresses.iter().map(spare_address::lost_address_notice);
         let host_warnings = renamed.into_iter().chain(clock_warnings).flatten().chain(addresses);
 
         // A start counts as accepting the files, so the warning must not end unless k3s works.
         let is_failing = sample.livez.fails() || sample.kubelet.fails();
-        let mistakes = if is_failing { None } else { self.observer.mistakes.as_ref() };
+        let mistakes = if is_failing { None } else { self.observer.config_mistakes.as_ref() };
         let warnings = mistakes.map(|all| all.iter().map(ConfigMistake::warning).chain(host_warnings).collect());
         board.set(PageCause::K3sConfig, warnings);
     }
@@ -442,7 +446,7 @@ impl K3sSampler {
     fn refresh_unit(&mut self, agent: &impl SamplerHost) -> bool {
         let current = agent.unit();
         if unit_phase(current) != unit_phase(self.unit) {
-            self.since = clock::now();
+            self.unit_state_since = clock::now();
         }
         if let Some(unit) = &current {
             self.decider.follow_unit(unit);
@@ -457,9 +461,9 @@ impl K3sSampler {
     fn detect_resume(&mut self) -> bool {
         let slept = self.suspend.resumed();
         if slept {
-            self.resumed = Some(clock::now());
-            self.decider.forget_samples();
-            if let Some(last) = &mut self.last {
+            self.resumed_at = Some(clock::now());
+            self.decider.reset_failure_streak();
+            if let Some(last) = &mut self.last_sample {
                 last.run = None;
             }
         }
@@ -469,9 +473,9 @@ impl K3sSampler {
     /// Reclassifies the last sample with the unit's current state.
     async fn reclassify(&mut self, agent: &impl SamplerHost) {
         self.detect_resume();
-        if let Some(sample) = self.last.take() {
+        if let Some(sample) = self.last_sample.take() {
             self.classify_and_report(agent, &sample, None).await;
-            self.last = Some(sample);
+            self.last_sample = Some(sample);
         }
     }
 
@@ -484,8 +488,8 @@ impl K3sSampler {
     ) -> Option<Finding> {
         let state = self.unit?;
         let now = clock::now();
-        let unit = ObservedUnit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        if let (Some(record), Some(fingerprint)) = (&mut self.record, &self.observer.fingerprint) {
+        let unit = ObservedUnit { state: &state, since: self.unit_state_since, exit_zero: self.exit_zero };
+        if let (Some(record), Some(fingerprint)) = (&mut self.stability_record, &self.observer.fingerprint) {
             record.note_fingerprint(fingerprint);
         }
 
@@ -493,22 +497,34 @@ impl K3sSampler {
         let input = DecisionInput {
             sample,
             unit,
-            prospects: may_fail.then(|| self.observer.restart_prospects()),
+            restart_prospects: may_fail.then(|| self.observer.restart_prospects()),
             credential_fails: self.credential.is_failing(),
             datastore_hosts: self.observer.datastore_hosts(),
-            has_untried_volume: self.record.as_ref().is_some_and(StabilityRecord::has_untried_volume),
+            has_data_volume_changed: self
+                .stability_record
+                .as_ref()
+                .is_some_and(StabilityRecord::has_data_volume_changed),
         };
-        let Decision { finding, shown, forecast, reading, has_failed } = self.decider.decide(now, input);
+        let Decision {
+            finding,
+            shown_finding: shown,
+            forecast,
+            reading_to_sign: reading,
+            has_current_run_failed: has_failed,
+        } = self.decider.decide(now, input);
 
         let changes = self.track_setup_changes(sample, &shown);
         self.log_if_changed(&shown);
 
         let dns = self.dns_reading.as_ref().and_then(dns_advice::describe_latest_query);
-        let facts =
-            describe_sample(sample).into_iter().chain(self.service.describe_latest_answer()).chain(dns).collect();
+        let facts = describe_sample(sample)
+            .into_iter()
+            .chain(self.service_monitor.describe_latest_answer())
+            .chain(dns)
+            .collect();
         agent.show(sample.at, Observation { finding: finding_view(&shown, self.observer.unseen()), changes, facts });
 
-        let rule = self.decider.table().is_built_in(&finding.row).then_some(finding.row.as_str());
+        let rule = self.decider.rule_table().is_built_in(&finding.row).then_some(finding.row.as_str());
         agent.diagnose(state.incarnation, rule, has_failed);
 
         agent.board().set_forecast(forecast);
@@ -518,9 +534,10 @@ impl K3sSampler {
 
     /// Updates the record of k3s's last stable setup. Returns what has changed since then.
     fn track_setup_changes(&mut self, sample: &Sample, finding: &Finding) -> Option<ChangeSummary> {
-        let record = self.record.as_mut()?;
-        if let Some(seen) = &self.observer.fingerprint {
-            let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
+        let record = self.stability_record.as_mut()?;
+        if let Some(fingerprint) = &self.observer.fingerprint {
+            let healthy =
+                finding.class.is_none() && fingerprint.run == sample.run.map(|run| run.invocation.to_string());
             record.note_health(sample.at, healthy);
         }
         record.changes_for(finding)
@@ -532,16 +549,16 @@ impl K3sSampler {
         let subject = &self.subject;
         let row = &finding.row;
         let current = Some((row.clone(), finding.class, finding.withheld.is_some()));
-        if self.logged == current {
+        if self.last_logged_finding == current {
             return;
         }
-        self.logged = current;
+        self.last_logged_finding = current;
 
         match finding.class {
             None => {
                 info!(%subject, row, "{finding}");
-                self.decider.table().release_patterns();
-                causes::release_patterns();
+                self.decider.rule_table().free_compiled_patterns();
+                causes::free_compiled_patterns();
             }
             Some(_) => warn!(%subject, row, "{finding}"),
         }
@@ -558,14 +575,15 @@ fn describe_sample(sample: &Sample) -> Vec<String> {
     conditions.into_iter().chain(runtime).chain(levels).collect()
 }
 
-fn finding_view(finding: &Finding, unseen: &[String]) -> LookView {
+/// Converts a finding to the message that `explain` receives.
+fn finding_view(finding: &Finding, read_errors: &[String]) -> LookView {
     LookView {
         row: finding.row.clone(),
         fault_class: finding.class.map(Known),
         says: finding.says.clone(),
         seen: finding.detail.clone(),
         held_back: finding.withheld.as_ref().map(ToString::to_string),
-        unseen: unseen.to_vec(),
+        unseen: read_errors.to_vec(),
         ..LookView::default()
     }
 }
@@ -585,18 +603,19 @@ async fn wait_for_phase_change(agent: &mut impl SamplerHost, phase: Option<UnitP
     }
 }
 
-fn to_unit_run(unit: UnitState, resumed: Option<Timestamp>) -> Option<UnitRun> {
+/// Describes the unit's current run: its age if k3s is starting or running, and otherwise whether a signal killed it.
+fn to_unit_run(unit: UnitState, resumed_at: Option<Timestamp>) -> Option<UnitRun> {
     let is_alive = matches!(unit.activity, Activity::Active | Activity::Activating);
-    let age = if is_alive { run_age(&unit, resumed, clock::now()) } else { None };
+    let age = if is_alive { run_age(&unit, resumed_at, clock::now()) } else { None };
     let killed = !is_alive && matches!(unit.last_exit, LastExit::Signal(_));
     Some(UnitRun { run: unit.incarnation, age, killed })
 }
 
 /// Time since k3s started, became ready or resumed from suspend, whichever is latest. The age is reset at readiness
 /// because many components of k3s start only then, however long k3s waited for its datastore.
-fn run_age(unit: &UnitState, resumed: Option<Timestamp>, now: Timestamp) -> Option<Duration> {
+fn run_age(unit: &UnitState, resumed_at: Option<Timestamp>, now: Timestamp) -> Option<Duration> {
     let began = unit.active_since.or(unit.began_at)?;
-    Some(now.saturating_since(resumed.map_or(began, |resumed| resumed.max(began))))
+    Some(now.saturating_since(resumed_at.map_or(began, |resumed_at| resumed_at.max(began))))
 }
 
 #[cfg(test)]

@@ -127,11 +127,11 @@ impl K3sSettings {
         Self::with_data(role, Path::new(Self::DATA))
     }
 
-    /// The default settings for a node with this `role` whose k3s data directory is `data`.
-    pub fn with_data(role: NodeRole, data: &Path) -> Self {
+    /// The default settings for a node with this `role` whose k3s data directory is `data_dir`.
+    pub fn with_data(role: NodeRole, data_dir: &Path) -> Self {
         let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
-        let tls = data.join("server/tls");
-        let agent_folder = data.join("agent");
+        let tls = data_dir.join("server/tls");
+        let agent_folder = data_dir.join("agent");
         let (port, ca, certificates) = match role {
             NodeRole::Server => {
                 (6443, tls.join("server-ca.crt"), Self::OWN_CERTIFICATES.map(|name| tls.join(name)).to_vec())
@@ -148,7 +148,7 @@ impl K3sSettings {
             kubelet: Some(loopback(10248)),
             kube_proxy: Some(loopback(10256)),
             listener_uid: Some(0),
-            mounts: vec![data.into(), "/var/lib/kubelet".into(), "/var/log".into()],
+            mounts: vec![data_dir.into(), "/var/lib/kubelet".into(), "/var/log".into()],
             agent_folder,
             certificates,
             others: Vec::new(),
@@ -169,11 +169,11 @@ impl K3sSettings {
     /// The longest time that a sample can take.
     pub fn longest_look(&self) -> Duration {
         // `FILES_WAIT` counts twice, because a sample reads the files again if the collector's report lags.
-        Self::FILES_WAIT * 2 + self.shared_connection_wait() + self.readyz_limit()
+        Self::FILES_WAIT * 2 + self.shared_connection_wait() + self.readyz_timeout()
     }
 
     /// The time limit of the `/readyz` probe.
-    pub(crate) fn readyz_limit(&self) -> Duration {
+    pub(crate) fn readyz_timeout(&self) -> Duration {
         self.limit + self.limit / 4
     }
 
@@ -184,8 +184,8 @@ impl K3sSettings {
 
     /// Validates the settings and returns the first error.
     pub fn check(&self) -> Result<(), SettingsError> {
-        let own = [Some(self.address), self.kubelet, self.kube_proxy];
-        if let Some(remote) = own.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
+        let local_addresses = [Some(self.address), self.kubelet, self.kube_proxy];
+        if let Some(remote) = local_addresses.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
             return Err(SettingsError::NotLoopback(remote));
         }
 

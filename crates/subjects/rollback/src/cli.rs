@@ -39,8 +39,8 @@ mod trial;
 mod unfinished;
 mod worker;
 
-pub use installation::check;
+pub use installation::check_can_roll_back;
 pub use keeper::CliKeeper;
 pub use release::find_version;
-pub use restore::restore;
+pub use restore::restore_cli_copy;
 pub(crate) use worker::InstallationFingerprint;

@@ -46,7 +46,7 @@ pub enum RollbackError {
 impl RollbackError {
     /// Whether this error from scanning the installed CLI could mean that an update damaged it. Other scan errors come
     /// from how the CLI is set up.
-    pub(super) const fn is_damage(&self) -> bool {
+    pub(super) const fn may_mean_damaged_cli(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::NotFound(_) | Self::TooLarge { .. })
     }
 }

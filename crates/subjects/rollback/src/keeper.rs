@@ -9,7 +9,7 @@ use zeta_bft_harness::preset;
 
 /// Identifies an installation of the CLI together with its settings.
 #[derive(Debug, PartialEq)]
-pub struct CliSetup {
+pub struct CliSetupFingerprint {
     installed: Option<cli::InstallationFingerprint>,
     settings: Option<Vec<SettingsFingerprint>>,
 }
@@ -23,15 +23,15 @@ pub struct RollbackKeeper {
 
 impl RollbackKeeper {
     /// A keeper for a persona whose ladder has a `rollback` step with this `consent`.
-    pub fn new(members: NodePersonas<'_>, persona: &PersonaId, consent: Consent) -> Self {
+    pub fn new(node: NodePersonas<'_>, persona: &PersonaId, consent: Consent) -> Self {
         let needs_approval = consent == Consent::QuorumAndOperator;
-        let switch = members.personas[persona].likely_cli.and_then(preset::update_switch);
-        match RollbackTarget::new(members.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
+        let switch = node.personas[persona].likely_cli.and_then(preset::self_update_off_variable);
+        match RollbackTarget::new(node.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(mut target) if target.uid == rustix::process::geteuid().as_raw() => {
                 if let Err(error) = target.move_old_store(persona) {
                     tracing::warn!(%persona, %error, "cannot move the copies for rollback; they stay in ~/.local/state");
                 }
-                let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
+                let settings = SettingsKeeper::new(&target, node, persona, needs_approval);
                 let mut cli = CliKeeper::new(target, switch);
                 cli.needs_approval = needs_approval;
                 return Self { cli, settings };
@@ -45,7 +45,10 @@ impl RollbackKeeper {
     }
 
     /// The installation as last scanned, and the current settings.
-    pub async fn current_setup(&mut self) -> CliSetup {
-        CliSetup { installed: self.cli.scanned.clone(), settings: self.settings.fingerprints().await }
+    pub async fn setup_fingerprint(&mut self) -> CliSetupFingerprint {
+        CliSetupFingerprint {
+            installed: self.cli.last_fingerprint.clone(),
+            settings: self.settings.fingerprints().await,
+        }
     }
 }

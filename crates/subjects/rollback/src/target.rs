@@ -45,20 +45,20 @@ pub struct RollbackTarget {
     pub(super) store: PathBuf,
     pub(super) search_path: Vec<PathBuf>,
     /// Directories that a restore must never replace, such as the home and working directories.
-    pub(super) protected: Vec<PathBuf>,
+    pub(super) protected_dirs: Vec<PathBuf>,
     /// The other personas' CLIs.
-    pub(super) peers: Vec<(PersonaId, CliLocation)>,
+    pub(super) peer_clis: Vec<(PersonaId, CliLocation)>,
     /// The personas that run as another user, with another `PATH`.
-    pub(super) other_users: Vec<PersonaId>,
+    pub(super) personas_of_other_users: Vec<PersonaId>,
 }
 
 impl RollbackTarget {
     /// Works out where a persona's CLI is installed and where its copy for rollback is kept. The CLI is looked up in
     /// `search_path`.
-    pub fn new(members: NodePersonas<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
-        let uid_of = |id: &PersonaId| members.personas[id].uid;
+    pub fn new(node: NodePersonas<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
+        let uid_of = |id: &PersonaId| node.personas[id].uid;
         let cli_of = |id: &PersonaId| {
-            let configured = &members.personas[id];
+            let configured = &node.personas[id];
             let program = match (&configured.program, &configured.working_dir) {
                 (program, Some(dir)) if program.contains('/') => dir.join(program),
                 (program, _) => program.into(),
@@ -67,30 +67,30 @@ impl RollbackTarget {
         };
 
         let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
-        let home = match members.paths.dir() {
+        let home = match node.paths.dir() {
             Some(_) => std::env::home_dir(),
             None => PasswdEntry::for_uid(uid).map(|login| login.home),
         };
-        let stores = match (members.paths.dir(), &home) {
-            (Some(_), _) => members.paths.state().join("rollback"),
+        let stores = match (node.paths.dir(), &home) {
+            (Some(_), _) => node.paths.state().join("rollback"),
             (None, Some(home)) => stores_dir(home, persona),
             (None, None) => return Err(RollbackError::NoHome(uid)),
         };
 
-        let others = members.personas.keys().filter(|id| *id != persona);
+        let others = node.personas.keys().filter(|id| *id != persona);
         // Skip another user's CLI unless its path is absolute, because that user's PATH may resolve the same name to a
         // different file.
         let peers = others.filter(|id| uid_of(id) == uid_of(persona) || cli_of(id).program.is_absolute());
-        let working_dirs = members.personas.values().filter_map(|persona| persona.working_dir.clone());
+        let working_dirs = node.personas.values().filter_map(|persona| persona.working_dir.clone());
         Ok(Self {
             cli: cli_of(persona),
             uid,
             home: home.clone(),
             store: stores.join(persona.as_str()),
             search_path: std::env::split_paths(search_path).filter(|dir| dir.is_absolute()).collect(),
-            protected: working_dirs.chain(home).chain([stores, members.paths.keys()]).collect(),
-            other_users: members.personas.keys().filter(|id| uid_of(id) != uid_of(persona)).cloned().collect(),
-            peers: peers.map(|id| (id.clone(), cli_of(id))).collect(),
+            protected_dirs: working_dirs.chain(home).chain([stores, node.paths.keys()]).collect(),
+            personas_of_other_users: node.personas.keys().filter(|id| uid_of(id) != uid_of(persona)).cloned().collect(),
+            peer_clis: peers.map(|id| (id.clone(), cli_of(id))).collect(),
         })
     }
 
@@ -113,7 +113,7 @@ impl RollbackTarget {
         let _ = fs::remove_dir(old_stores);
 
         self.store = store;
-        self.protected.push(stores);
+        self.protected_dirs.push(stores);
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl RollbackTarget {
     }
 }
 
-/// The directory that has, or will get, the persona's store.
+/// The directory that has, or will get, the persona's store. That is the old one if only it has a store.
 pub(super) fn stores_dir(home: &Path, persona: &PersonaId) -> PathBuf {
     let has_store = |stores| home.join(stores).join(persona.as_str()).exists();
     home.join(if has_store(OLD_STORES) && !has_store(STORES) { OLD_STORES } else { STORES })
@@ -135,7 +135,7 @@ pub(super) fn stores_dir(home: &Path, persona: &PersonaId) -> PathBuf {
 pub enum RestoreRequester {
     /// A ladder's `rollback` step requested the restore. The newer CLI version is saved, so that it can be put back if
     /// the old one fails too.
-    Step,
+    RepairStep,
     /// The operator. A version that the operator restored is never replaced automatically.
     Operator,
 }

@@ -44,7 +44,7 @@ enum TreeEntry {
 }
 
 impl TreeEntry {
-    /// The entry's part of [`FileTree::fingerprint`].
+    /// The entry's metadata as text for [`FileTree::fingerprint`]. For a file, this includes the change time.
     fn fingerprint(&self) -> String {
         match self {
             Self::Directory => "\0d".to_owned(),
@@ -53,7 +53,8 @@ impl TreeEntry {
         }
     }
 
-    /// The entry's part of [`FileTree::identity`].
+    /// The entry's metadata as text for [`FileTree::identity`]. If a file's birth time is known, its origin replaces
+    /// the change time.
     fn identity(&self) -> String {
         match self {
             Self::File { mode, size, inode, origin: Some(FileOrigin { created, modified, uid, gid }), .. } => {
@@ -63,13 +64,22 @@ impl TreeEntry {
         }
     }
 
-    /// The entry's part of [`FileTree::stamp`].
+    /// The entry's metadata as text for [`FileTree::stamp`]: like [`Self::identity`], but never with a change time.
     fn stamp(&self) -> String {
         match self {
             Self::File { mode, size, inode, origin: None, .. } => format!("\0f{mode} {size} {inode}\0"),
             _ => self.identity(),
         }
     }
+}
+
+/// What a hash of a tree covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HashScope {
+    /// Names, modes and sizes.
+    Outline,
+    /// The files' contents too.
+    Contents,
 }
 
 /// When a file was made and last written, in nanoseconds since 1970, and who owns it.
@@ -99,12 +109,12 @@ pub(super) struct FileTree {
     entries: BTreeMap<PathBuf, TreeEntry>,
     bytes: u64,
     /// The device and inode of each file that has several names.
-    linked: BTreeSet<(u64, u64)>,
+    hard_linked_files: BTreeSet<(u64, u64)>,
     /// The bytes that hard links within the tree save. npm installs claude's binary under two names.
     pub shared_bytes: u64,
     skips_credentials: bool,
     /// The entries that the CLI rewrites in each run, each with what stands for its metadata. `None` leaves it out.
-    rewritten: BTreeMap<PathBuf, Option<String>>,
+    rewritten_entries: BTreeMap<PathBuf, Option<String>>,
 }
 
 impl FileTree {
@@ -156,13 +166,13 @@ impl FileTree {
             self.entries.insert(name, entry);
 
             let has_several_names = meta.is_file() && meta.nlink() > 1;
-            let is_already_counted = has_several_names && !self.linked.insert((meta.dev(), meta.ino()));
+            let is_already_counted = has_several_names && !self.hard_linked_files.insert((meta.dev(), meta.ino()));
             if is_already_counted {
                 self.shared_bytes += meta.len();
             } else {
                 self.bytes += meta.len().next_multiple_of(BLOCK_BYTES);
             }
-            check_size([&*self])?;
+            checked_disk_usage([&*self])?;
         }
         Ok(())
     }
@@ -178,26 +188,27 @@ impl FileTree {
         }
     }
 
-    /// Keeps the names that pass `test` from changing the tree's fingerprint, identity and stamp. A program or a
-    /// `package.json` tells releases apart, so its content still counts.
-    pub fn disregard(&mut self, test: impl Fn(&Path) -> bool) {
-        for (name, entry) in self.entries.iter().filter(|(name, _)| test(name)) {
+    /// Marks the entries that the CLI rewrites in each run, so that they no longer change the tree's fingerprint,
+    /// identity and stamp. A program or a `package.json` tells releases apart, so its content still counts.
+    pub fn mark_rewritten(&mut self, is_rewritten: impl Fn(&Path) -> bool) {
+        for (name, entry) in self.entries.iter().filter(|(name, _)| is_rewritten(name)) {
             let content = match entry {
                 TreeEntry::Link(_) => continue,
                 TreeEntry::File { source, mode, size, .. } if mode & 0o111 != 0 || name.ends_with("package.json") => {
                     let mut start = Vec::new();
-                    let _ = files::open_plain(source).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
+                    let _ =
+                        files::open_no_follow(source).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
                     Some(format!("\0f{mode} {size} {}\0", data_encoding::HEXLOWER.encode(&Sha256::digest(start))))
                 }
                 _ => None,
             };
-            self.rewritten.insert(name.clone(), content);
+            self.rewritten_entries.insert(name.clone(), content);
         }
     }
 
-    /// The entries that count towards the tree's hashes: all but those that [`Self::disregard`] has left out.
+    /// The entries that count towards the tree's hashes: all but those that [`Self::mark_rewritten`] has left out.
     fn compared_entries(&self) -> impl Iterator<Item = (&PathBuf, &TreeEntry)> {
-        self.entries.iter().filter(|(name, _)| self.rewritten.get(*name) != Some(&None))
+        self.entries.iter().filter(|(name, _)| self.rewritten_entries.get(*name) != Some(&None))
     }
 
     /// Every name, with a number that changes whenever its entry is written.
@@ -222,11 +233,12 @@ impl FileTree {
         self.hash_metadata(TreeEntry::stamp)
     }
 
+    /// Hashes each entry's name and its metadata as `describe` gives it. A rewritten entry has a stand-in instead.
     fn hash_metadata(&self, describe: fn(&TreeEntry) -> String) -> String {
         let mut hash = Sha256::new();
         for (name, entry) in self.compared_entries() {
             hash.update(name.as_os_str().as_encoded_bytes());
-            match self.rewritten.get(name) {
+            match self.rewritten_entries.get(name) {
                 Some(Some(stand_in)) => hash.update(stand_in),
                 _ => hash.update(describe(entry)),
             }
@@ -236,39 +248,41 @@ impl FileTree {
 
     /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
     pub fn checksum(&self) -> Result<String, RollbackError> {
-        Self::hash_entries(self.entries.iter(), true)
+        Self::hash_entries(self.entries.iter(), HashScope::Contents)
     }
 
     /// A hash of names, file modes and sizes.
     pub fn outline_hash(&self) -> Result<String, RollbackError> {
-        Self::hash_entries(self.entries.iter(), false)
+        Self::hash_entries(self.entries.iter(), HashScope::Outline)
     }
 
-    /// Whether both trees have the same files, apart from disregarded ones. Files are read only if the outlines agree,
-    /// and only up to the first difference.
+    /// Whether both trees have the same files, apart from rewritten ones. Files are read only if the names, modes and
+    /// sizes agree, and only up to the first difference.
     pub fn has_same_files(&self, other: &Self) -> bool {
-        let mut compared = BTreeSet::new();
-        let mut is_same = |pair| match pair {
-            (
-                &TreeEntry::File { ref source, inode, .. },
-                &TreeEntry::File { source: ref twin, inode: twin_inode, .. },
-            ) => !compared.insert((inode, twin_inode)) || have_same_bytes(source, twin).unwrap_or(false),
-            _ => true,
-        };
+        let our_outline = Self::hash_entries(self.compared_entries(), HashScope::Outline).ok();
+        let their_outline = Self::hash_entries(other.compared_entries(), HashScope::Outline).ok();
+        if our_outline != their_outline {
+            return false;
+        }
 
-        let has_same_outline = Self::hash_entries(self.compared_entries(), false).ok()
-            == Self::hash_entries(other.compared_entries(), false).ok();
-        has_same_outline
-            && self
-                .compared_entries()
-                .zip(other.compared_entries())
-                .all(|((_, ours), (_, theirs))| is_same((ours, theirs)))
+        // Files with several names are compared only once.
+        let mut compared_inodes = BTreeSet::new();
+        for ((_, ours), (_, theirs)) in self.compared_entries().zip(other.compared_entries()) {
+            if let TreeEntry::File { source: our_path, inode: our_inode, .. } = ours
+                && let TreeEntry::File { source: their_path, inode: their_inode, .. } = theirs
+                && compared_inodes.insert((*our_inode, *their_inode))
+                && !have_same_bytes(our_path, their_path).unwrap_or(false)
+            {
+                return false;
+            }
+        }
+        true
     }
 
-    /// Hashes the entries' names, modes and sizes, and also their contents if `reads_files` is set.
+    /// Hashes the entries' names, modes and sizes, and also their contents if `scope` says so.
     fn hash_entries<'a>(
         entries: impl Iterator<Item = (&'a PathBuf, &'a TreeEntry)>,
-        reads_files: bool,
+        scope: HashScope,
     ) -> Result<String, RollbackError> {
         let mut hash = Sha256::new();
         let mut buffer = vec![0; 1 << 16];
@@ -279,10 +293,10 @@ impl FileTree {
                 TreeEntry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
                 TreeEntry::File { source, mode, size, .. } => {
                     hash.update(format!("\0f{mode} {size}\0"));
-                    if !reads_files {
+                    if scope == HashScope::Outline {
                         continue;
                     }
-                    let mut file = files::open_plain(source).at(source)?.take(*size);
+                    let mut file = files::open_no_follow(source).at(source)?.take(*size);
                     while let read @ 1.. = file.read(&mut buffer).at(source)? {
                         hash.update(&buffer[..read]);
                     }
@@ -295,12 +309,14 @@ impl FileTree {
     /// Writes a durable copy at `root`, which must not exist. Hard links within the tree stay hard links. None leads to
     /// the original, because an in-place update would change the copy too.
     pub(super) fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
-        self.write_to(root, false)
+        let may_link = false;
+        self.write_to(root, may_link)
     }
 
     /// Like [`Self::copy_to`], but links to the original files where it can. Use it for files that are about to go.
-    pub(super) fn link_to(&self, root: &Path) -> Result<(), RollbackError> {
-        self.write_to(root, true)
+    pub(super) fn hard_link_to(&self, root: &Path) -> Result<(), RollbackError> {
+        let may_link = true;
+        self.write_to(root, may_link)
     }
 
     /// Writes the tree at `root` and syncs it. With `may_link`, files are hard links to the originals where possible.
@@ -314,14 +330,14 @@ impl FileTree {
                 TreeEntry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
                 TreeEntry::File { source, .. } if may_link && fs::hard_link(source, &path).is_ok() => {}
                 TreeEntry::File { source, mode, size, device, inode, .. } => {
-                    if self.linked.contains(&(*device, *inode))
+                    if self.hard_linked_files.contains(&(*device, *inode))
                         && let Some(twin) = copies.insert((device, inode), path.clone())
                         && fs::hard_link(twin, &path).is_ok()
                     {
                         continue;
                     }
 
-                    let mut from = files::open_plain(source).at(source)?.take(*size);
+                    let mut from = files::open_no_follow(source).at(source)?.take(*size);
                     let mut to = File::create_new(&path).at(&path)?;
                     to.set_permissions(Permissions::from_mode(*mode)).at(&path)?;
                     io::copy(&mut from, &mut to).at(&path)?;
@@ -335,8 +351,8 @@ impl FileTree {
 }
 
 fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
-    let mut one = files::open_plain(one)?;
-    let mut other = files::open_plain(other)?;
+    let mut one = files::open_no_follow(one)?;
+    let mut other = files::open_no_follow(other)?;
     let mut ours = vec![0; 1 << 16];
     let mut theirs = ours.clone();
 
@@ -350,7 +366,7 @@ fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
 }
 
 /// The disk space that copies of these trees would take. Fails if the trees exceed the size limits.
-pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a FileTree>) -> Result<u64, RollbackError> {
+pub(super) fn checked_disk_usage<'a>(trees: impl IntoIterator<Item = &'a FileTree>) -> Result<u64, RollbackError> {
     let mut bytes = 0;
     let mut entries = 0;
     for tree in trees {
@@ -366,10 +382,11 @@ pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a FileTree>) -> R
     Ok(bytes)
 }
 
+/// Whether the file or directory has the name of one that holds credentials, such as `.ssh` or a CLI's login.
 pub(super) fn is_credential(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     CREDENTIALS.contains(&name)
-        || preset::adapters().any(|adapter| adapter.installation.never_copied.contains(&name))
+        || preset::adapters().any(|adapter| adapter.installation.credential_files.contains(&name))
         || name.starts_with(".env.")
         || (LIKELY_CREDENTIALS.contains(&name) && !path.iter().any(|part| part == "node_modules"))
 }
@@ -399,5 +416,5 @@ pub(super) fn try_lock(dir: &Path) -> Result<FileLock, RollbackError> {
 fn open_lock(dir: &Path) -> Result<File, RollbackError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
     let path = dir.join("lock");
-    files::open_plain_with(File::options().create(true).append(true), &path).at(&path)
+    files::open_no_follow_with(File::options().create(true).append(true), &path).at(&path)
 }

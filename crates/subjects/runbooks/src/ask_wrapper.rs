@@ -21,11 +21,11 @@ const REPORT_GRACE: Duration = Duration::from_secs(10);
 /// An answer grows to three times its size if each byte is invalid UTF-8, and is replaced.
 const MAX_RESPONSE: usize = 4 * MAX_ANSWER;
 
-/// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
-pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str) -> ModelReply {
+/// Asks the persona's model, through its wrapper, which cause `evidence` shows, and checks its answer.
+pub async fn diagnose(wrapper_socket: &Path, request: &DiagnosisRequest, evidence: &str) -> ModelReply {
     let outcome = poll_until_answered(|| async {
         let question = DiagnoseRequest { request: request.id, evidence: evidence.to_owned() };
-        Ok(connect_to_wrapper(wrapper).await?.diagnose(question).await?.into_inner().outcome)
+        Ok(connect_to_wrapper(wrapper_socket).await?.diagnose(question).await?.into_inner().outcome)
     });
 
     match tokio::time::timeout(request.time_limit + REPORT_GRACE, outcome).await {
@@ -38,12 +38,13 @@ pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str
     }
 }
 
-/// Asks the model the warden's question with this `digest`. `evidence` is empty if there is no evidence document.
-pub(crate) async fn choose_runbook(wrapper: &Path, digest: &str, evidence: &str) -> Answer {
+/// Asks the persona's model, through its wrapper, which runbook to run. `evidence` is empty if there is no evidence
+/// document. If the wrapper cannot be asked, the answer names no runbook, and gives the error as its reason.
+pub(crate) async fn choose_runbook(wrapper_socket: &Path, question_digest: &str, evidence: &str) -> Answer {
     let answer = poll_until_answered(|| async {
         let evidence = (!evidence.is_empty()).then(|| evidence.to_owned());
-        let question = AskRequest { question: digest.to_owned(), evidence };
-        Ok(connect_to_wrapper(wrapper).await?.ask(question).await?.into_inner().answer)
+        let question = AskRequest { question: question_digest.to_owned(), evidence };
+        Ok(connect_to_wrapper(wrapper_socket).await?.ask(question).await?.into_inner().answer)
     });
     answer.await.unwrap_or_else(|why| Answer { runbook: None, why })
 }
@@ -69,7 +70,7 @@ async fn poll_until_answered<T, F: Future<Output = Result<Option<T>, Status>>>(
     }
 }
 
-async fn connect_to_wrapper(wrapper: &Path) -> Result<QuestionServiceClient<Channel>, Status> {
-    let channel = connect(wrapper).await.map_err(|error| Status::unavailable(error.to_string()))?.channel;
+async fn connect_to_wrapper(wrapper_socket: &Path) -> Result<QuestionServiceClient<Channel>, Status> {
+    let channel = connect(wrapper_socket).await.map_err(|error| Status::unavailable(error.to_string()))?.channel;
     Ok(QuestionServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE))
 }

@@ -30,16 +30,16 @@ pub struct CatalogueEntry {
     /// The rules in `faults.toml` that name the fault which this runbook fixes. Their pages suggest it.
     pub rules: &'static [&'static str],
     /// Groups of other rules under which that fault can appear. There the precondition alone identifies it.
-    symptoms: &'static [&'static [&'static str]],
+    symptom_rules: &'static [&'static [&'static str]],
     /// Ties the runbook to a k3s warning, given as (cause, prefix of the warning's key). If set, the precondition holds
     /// only while such a warning is active.
     pub(crate) warning: Option<(PageCause, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,
     /// Whether the runbook has a `remember` command, which saves the healthy state that it restores.
-    pub(crate) remembers: bool,
-    pub(crate) restart: bool,
-    pub(crate) preventive: bool,
+    pub(crate) has_remember_command: bool,
+    pub(crate) restarts_unit: bool,
+    pub(crate) is_preventive: bool,
     pub(crate) needs_operator: bool,
     /// An entry that makes the same repair without the operator. While that applies, this one is not offered.
     pub(crate) yields_to: Option<&'static str>,
@@ -48,13 +48,13 @@ pub struct CatalogueEntry {
 }
 
 impl CatalogueEntry {
-    /// The rules under which this runbook may start on a failing k3s.
+    /// The names of the rules in `faults.toml` under which this runbook may start on a failing k3s.
     pub fn fixable_rules(&self) -> impl Iterator<Item = &'static str> {
-        self.rules.iter().chain(self.symptoms.iter().copied().flatten()).copied()
+        self.rules.iter().chain(self.symptom_rules.iter().copied().flatten()).copied()
     }
 
-    pub(crate) fn can_fix(&self, rule: &str) -> bool {
-        self.fixable_rules().any(|fixable| fixable == rule)
+    pub(crate) fn can_fix(&self, fault_rule: &str) -> bool {
+        self.fixable_rules().any(|fixable| fixable == fault_rule)
     }
 }
 
@@ -67,12 +67,12 @@ const REPAIR_DEFAULTS: CatalogueEntry = CatalogueEntry {
     name: "",
     description: "",
     rules: &[],
-    symptoms: &[],
+    symptom_rules: &[],
     warning: None,
     has_undo: true,
-    remembers: false,
-    restart: true,
-    preventive: false,
+    has_remember_command: false,
+    restarts_unit: true,
+    is_preventive: false,
     needs_operator: false,
     yields_to: None,
     is_safe_anywhere: false,
@@ -80,17 +80,18 @@ const REPAIR_DEFAULTS: CatalogueEntry = CatalogueEntry {
 /// Defaults for a runbook that restores an empty file. It needs no restart, because k3s retries by itself, and has no
 /// undo, because emptying the file again could only do harm.
 const RESTORE_DEFAULTS: CatalogueEntry =
-    CatalogueEntry { has_undo: false, remembers: true, restart: false, ..REPAIR_DEFAULTS };
+    CatalogueEntry { has_undo: false, has_remember_command: true, restarts_unit: false, ..REPAIR_DEFAULTS };
 /// Defaults for a preventive runbook, which can run while k3s still works.
-const PREVENTIVE_DEFAULTS: CatalogueEntry = CatalogueEntry { restart: false, preventive: true, ..REPAIR_DEFAULTS };
+const PREVENTIVE_DEFAULTS: CatalogueEntry =
+    CatalogueEntry { restarts_unit: false, is_preventive: true, ..REPAIR_DEFAULTS };
 
 pub const ENTRIES: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: ROLL_BACK,
         is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, within one minor version.",
-        symptoms: ANY_PART,
-        remembers: true,
+        symptom_rules: ANY_PART,
+        has_remember_command: true,
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
@@ -98,8 +99,8 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, from another minor or an unknown version.",
         rules: &["binary-cannot-run"],
-        symptoms: ANY_PART_OR_NETWORK,
-        remembers: true,
+        symptom_rules: ANY_PART_OR_NETWORK,
+        has_remember_command: true,
         needs_operator: true,
         ..REPAIR_DEFAULTS
     },
@@ -107,8 +108,8 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: ROLL_BACK_PREVIOUS,
         is_safe_anywhere: true,
         description: "Go back to the k3s binary before this one, even if this one has been healthy.",
-        symptoms: ANY_PART_OR_NETWORK,
-        remembers: true,
+        symptom_rules: ANY_PART_OR_NETWORK,
+        has_remember_command: true,
         needs_operator: true,
         yields_to: Some(ROLL_BACK),
         ..REPAIR_DEFAULTS
@@ -117,15 +118,15 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: ROLL_BACK_CONFIG,
         description: "Go back to the last healthy configuration, if k3s refuses a harmless edit.",
         rules: &["configuration-refused", "registries-invalid"],
-        symptoms: &[EXITS, &["kubelet-cannot-start"]],
-        remembers: true,
+        symptom_rules: &[EXITS, &["kubelet-cannot-start"]],
+        has_remember_command: true,
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
         name: ROLL_BACK_ANY_CONFIG,
         description: "Go back to the last healthy configuration, whatever was edited.",
-        symptoms: &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK, WRONG_SETTING],
-        remembers: true,
+        symptom_rules: &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK, WRONG_SETTING],
+        has_remember_command: true,
         needs_operator: true,
         yields_to: Some(ROLL_BACK_CONFIG),
         ..REPAIR_DEFAULTS
@@ -134,7 +135,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: "reset-containerd",
         description: "Set containerd's state aside if its database is damaged. Images are pulled again.",
         rules: &["containerd-database-damaged"],
-        symptoms: &[EXITS, STUCK_START, CONTAINERD],
+        symptom_rules: &[EXITS, STUCK_START, CONTAINERD],
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
@@ -142,7 +143,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
-        symptoms: &[EXITS],
+        symptom_rules: &[EXITS],
         ..RESTORE_DEFAULTS
     },
     CatalogueEntry {
@@ -150,7 +151,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Go back to the last healthy server token. First remove a wrong one from k3s's configuration.",
         rules: &["bootstrap-differs"],
-        remembers: true,
+        has_remember_command: true,
         needs_operator: true,
         ..REPAIR_DEFAULTS
     },
@@ -166,14 +167,14 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
-        symptoms: &[EXITS, STUCK_START, API],
+        symptom_rules: &[EXITS, STUCK_START, API],
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
         name: "reset-kubelet-state",
         description: "Set an empty or damaged CPU or memory state file of the kubelet aside.",
         rules: &["kubelet-checkpoint"],
-        symptoms: &[EXITS, &["kubelet-cannot-start"]],
+        symptom_rules: &[EXITS, &["kubelet-cannot-start"]],
         has_undo: false,
         ..REPAIR_DEFAULTS
     },
@@ -188,7 +189,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: "clear-cni-cache",
         is_safe_anywhere: true,
         description: "Set aside empty CNI cache files, which leave pods stuck.",
-        symptoms: &[NODE],
+        symptom_rules: &[NODE],
         ..PREVENTIVE_DEFAULTS
     },
     CatalogueEntry {
@@ -196,14 +197,14 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Double an inotify limit that is nearly used up, until the next reboot.",
         rules: &["inotify-limit", "inotify-instances"],
-        symptoms: &[EXITS, CONTAINERD, NODE],
+        symptom_rules: &[EXITS, CONTAINERD, NODE],
         ..PREVENTIVE_DEFAULTS
     },
     CatalogueEntry {
         name: PRUNE_IMAGES,
         description: "Delete unused images that a registry still has, when the disk fills up.",
         rules: &["disk-full", "inodes-used-up"],
-        symptoms: &[&["disk-was-full"], NODE],
+        symptom_rules: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
         ..PREVENTIVE_DEFAULTS
@@ -212,7 +213,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: "vacuum-journal",
         description: "Shrink systemd's archived journal to 256 MiB, when the disk fills up.",
         rules: &["disk-full"],
-        symptoms: &[&["disk-was-full"], NODE],
+        symptom_rules: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
         ..PREVENTIVE_DEFAULTS
@@ -220,16 +221,23 @@ pub const ENTRIES: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: RESTART_WORKLOAD,
         description: "Delete a listed workload's crash-looping pods on this node.",
-        symptoms: &[&["cni-not-ready", "node-not-ready"]],
+        symptom_rules: &[&["cni-not-ready", "node-not-ready"]],
         warning: Some((PageCause::Workload, "")),
         has_undo: false,
         ..PREVENTIVE_DEFAULTS
     },
 ];
 
+/// The parts of a Kubernetes workload's `NAMESPACE/KIND/NAME`.
+pub(crate) struct WorkloadName<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) kind: &'a str,
+    pub(crate) name: &'a str,
+}
+
 /// Splits `NAMESPACE/KIND/NAME`. Returns `None` if a name is invalid, or if `KIND` is not one of the controllers that
 /// replace deleted pods: Deployment, DaemonSet or StatefulSet.
-pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
+pub(crate) fn split_workload(text: &str) -> Option<WorkloadName<'_>> {
     let is_name = |name: &str| {
         name.len() <= 253
             && name.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -239,5 +247,5 @@ pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
 
     let replaces_pods = matches!(kind, "Deployment" | "DaemonSet" | "StatefulSet");
     let is_valid = is_name(namespace) && replaces_pods && is_name(name);
-    is_valid.then_some([namespace, kind, name])
+    is_valid.then_some(WorkloadName { namespace, kind, name })
 }

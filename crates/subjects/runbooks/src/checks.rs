@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::backoff::exponential_delay;
 use zeta_bft_host::clock;
 use zeta_bft_host::polled::Dated;
-use zeta_bft_host::trusted_command::trusted_part;
+use zeta_bft_host::trusted_command::arguments_to_check;
 use zeta_bft_untrusted as untrusted;
 
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,6 +51,8 @@ pub(crate) enum CheckRunner {
 }
 
 impl CheckRunner {
+    /// Whether this process runs the runbook's check: the collector runs those that need root, and an agent the others.
+    /// Under `up`, an agent runs all.
     pub(crate) fn is_responsible_for(self, runbook: &RunbookSettings) -> bool {
         self == Self::Up || runbook.check_as_root == (self == Self::Collector)
     }
@@ -81,74 +83,77 @@ impl Dated for CheckRound {
 }
 
 impl CheckRound {
-    /// Whether these results were produced for `call`, and are still recent enough to use.
-    pub(crate) fn is_valid_for(&self, call: &BallotRequest, now: Timestamp) -> bool {
-        self.nonce == call.nonce && self.open == call.open && self.check_age(now).is_ok()
+    /// Whether these results were produced for `request`, and are still recent enough to use.
+    pub(crate) fn is_valid_for(&self, request: &BallotRequest, now: Timestamp) -> bool {
+        self.nonce == request.nonce && self.open == request.open && self.check_age(now).is_ok()
     }
 }
 
-/// The runbooks whose preconditions must be checked to answer `call`, the warden's request for ballots. Each comes with
-/// its index in `all`.
-pub(crate) fn runbooks_for_call<'a>(
-    all: &'a [RunbookSettings],
-    call: &BallotRequest,
+/// The runbooks whose preconditions must be checked to answer the warden's `request` for ballots, each with its index.
+/// Those are all of the subject's runbooks while the request is open, and otherwise only the preventive ones.
+pub(crate) fn runbooks_to_check<'a>(
+    runbooks: &'a [RunbookSettings],
+    request: &BallotRequest,
 ) -> impl Iterator<Item = (usize, &'a RunbookSettings)> {
-    all.iter().enumerate().filter(|(_, settings)| {
+    runbooks.iter().enumerate().filter(|(_, settings)| {
         let runbook = &settings.runbook;
-        runbook.subject == call.subject && (call.open || runbook.preventive)
+        runbook.subject == request.subject && (request.open || runbook.preventive)
     })
 }
 
-/// Keeps rerunning a subject's runbook preconditions, for one request for ballots from the warden (`call`). Dropping it
-/// kills any running check.
+/// Keeps rerunning a subject's runbook preconditions, for one request for ballots from the warden. Dropping it kills
+/// any running check.
 pub(crate) struct PreconditionChecker {
-    call: BallotRequest,
+    request: BallotRequest,
     pub(crate) started_at: Timestamp,
     rounds: watch::Receiver<Option<CheckRound>>,
     _task: JoinSet<()>,
 }
 
 impl PreconditionChecker {
-    /// Starts the checks in the background. With a `reader`, each round of checks also reads the subject's log.
+    /// Starts the checks in the background. With a `log_reader`, each round of checks also reads the subject's log.
     pub(crate) fn start(
-        all: &[RunbookSettings],
-        call: &BallotRequest,
+        runbooks: &[RunbookSettings],
+        request: &BallotRequest,
         runner: CheckRunner,
-        reader: Option<Arc<LogReader>>,
+        log_reader: Option<Arc<LogReader>>,
     ) -> Self {
-        let own = runbooks_for_call(all, call)
+        let assigned = runbooks_to_check(runbooks, request)
             .filter(|(_, runbook)| runner.is_responsible_for(runbook))
             .map(|(index, runbook)| (index, runbook.clone()))
             .collect();
 
         let (sender, rounds) = watch::channel(None);
-        let _task = JoinSet::from_iter([run_check_rounds(own, call.clone(), runner, reader, sender)]);
-        Self { call: call.clone(), started_at: clock::now(), rounds, _task }
+        let _task = JoinSet::from_iter([run_check_rounds(assigned, request.clone(), runner, log_reader, sender)]);
+        Self { request: request.clone(), started_at: clock::now(), rounds, _task }
     }
 
-    pub(crate) fn is_for(&self, call: &BallotRequest) -> bool {
-        self.call.subject == call.subject && self.call.nonce == call.nonce && self.call.open == call.open
+    pub(crate) fn is_for(&self, request: &BallotRequest) -> bool {
+        self.request.subject == request.subject
+            && self.request.nonce == request.nonce
+            && self.request.open == request.open
     }
 
     /// The latest results. `None` until every check has finished once, or if the results are too old.
     pub(crate) fn latest_round(&self) -> Option<CheckRound> {
-        self.rounds.borrow().clone().filter(|round| round.is_valid_for(&self.call, clock::now()))
+        self.rounds.borrow().clone().filter(|round| round.is_valid_for(&self.request, clock::now()))
     }
 }
 
-/// Checks the preconditions of `runbooks` again and again, and sends the results of each round to `rounds`.
+/// Checks the preconditions of `runbooks` again and again, at growing intervals while the request is open, and sends
+/// the results of each round to `rounds`. A result is logged only when it changes.
 async fn run_check_rounds(
     runbooks: Vec<(usize, RunbookSettings)>,
-    call: BallotRequest,
+    request: BallotRequest,
     runner: CheckRunner,
-    reader: Option<Arc<LogReader>>,
+    log_reader: Option<Arc<LogReader>>,
     rounds: watch::Sender<Option<CheckRound>>,
 ) {
-    let mut logged = BTreeMap::new();
-    let mut due = BTreeMap::new();
-    for number in 0..u32::MAX {
+    let mut last_logged = BTreeMap::new();
+    let mut applicable_at = BTreeMap::new();
+    for round in 0..u32::MAX {
         let running: Vec<_> = runbooks.iter().map(|(_, runbook)| run_precondition(runbook, runner)).collect();
-        let (results, log) = tokio::join!(join_all(running), read_log(reader.as_deref(), &call.subject));
+        let (results, log) = tokio::join!(join_all(running), read_log(log_reader.as_deref(), &request.subject));
 
         let mut checks = BTreeMap::new();
         for ((index, settings), result) in runbooks.iter().zip(results) {
@@ -156,14 +161,14 @@ async fn run_check_rounds(
             let holds = result.as_ref().ok().map(|exit| exit.code == 0);
             checks.extend(holds.map(|holds| (*index, holds)));
             if let Ok(exit) = &result
-                && let Some(left) = time_until_applicable(settings, exit)
+                && let Some(wait) = time_until_applicable(settings, exit)
             {
-                due.insert(*index, (clock::now() + left).as_nanos());
+                applicable_at.insert(*index, (clock::now() + wait).as_nanos());
             } else if holds != Some(true) {
-                due.remove(index);
+                applicable_at.remove(index);
             }
 
-            let is_already_logged = logged.insert(*index, holds) == Some(holds);
+            let is_already_logged = last_logged.insert(*index, holds) == Some(holds);
             if is_already_logged {
                 continue;
             }
@@ -180,20 +185,20 @@ async fn run_check_rounds(
 
         let ended_at = clock::now().as_nanos();
         rounds.send_replace(Some(CheckRound {
-            nonce: call.nonce.clone(),
-            open: call.open,
+            nonce: request.nonce.clone(),
+            open: request.open,
             ended_at,
             checks,
-            due: due.clone(),
+            due: applicable_at.clone(),
             log,
         }));
-        let interval = exponential_delay(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
-        tokio::time::sleep(if call.open { interval } else { PREVENTIVE_INTERVAL }).await;
+        let interval = exponential_delay(FIRST_INTERVAL, round / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
+        tokio::time::sleep(if request.open { interval } else { PREVENTIVE_INTERVAL }).await;
     }
 }
 
-/// How long a built-in runbook's precondition must still wait, if it lacks nothing else. See `applies_in` in
-/// [`SCRIPT`].
+/// How long a built-in runbook's precondition must still wait, if it lacks nothing else. [`SCRIPT`] then ends its
+/// output with `applies in N s: ...`.
 fn time_until_applicable(runbook: &RunbookSettings, exit: &CommandExit) -> Option<Duration> {
     if runbook.check.first()? != SCRIPT {
         return None;
@@ -204,6 +209,7 @@ fn time_until_applicable(runbook: &RunbookSettings, exit: &CommandExit) -> Optio
     Some(Duration::from_secs(seconds.parse::<u32>().ok()?.into()))
 }
 
+/// Reads the subject's log excerpt. It is empty if there is no `reader`, or if the read fails, which is logged.
 async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<String> {
     let Some(reader) = reader else { return Vec::new() };
     reader(subject.clone()).await.unwrap_or_else(|error| {
@@ -212,7 +218,8 @@ async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<Stri
     })
 }
 
-/// Runs a precondition. Returns its exit, with status 0 or 1, or why the result is unknown.
+/// Runs a precondition. Returns its exit, with status 0 or 1, or why the result is unknown. Under systemd, the command
+/// is refused unless only root can change it.
 async fn run_precondition(runbook: &RunbookSettings, runner: CheckRunner) -> Result<CommandExit, String> {
     let argv = &runbook.check;
     let is_under_systemd = runner != CheckRunner::Up;
@@ -223,7 +230,7 @@ async fn run_precondition(runbook: &RunbookSettings, runner: CheckRunner) -> Res
         require_visible_paths(argv).await?;
     }
 
-    let trusted = is_under_systemd.then_some(trusted_part(argv));
+    let trusted = is_under_systemd.then_some(arguments_to_check(argv));
     match command::run_with_unit_path(unit, argv, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(untrusted::safe_line(&exit.to_string())),

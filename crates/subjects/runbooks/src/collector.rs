@@ -32,7 +32,8 @@ pub const NOTHING_TO_DO: u8 = 77;
 const REMEMBER_INTERVAL: Duration = Duration::from_secs(60);
 const REMEMBER_LIMIT: Duration = Duration::from_secs(300);
 
-/// Whether the collector has work to do for this runbook.
+/// Whether the collector has work to do for this runbook: a check as root, a `remember` command, or reading the log for
+/// the models.
 pub fn has_work_for(runbook: &RunbookSettings) -> bool {
     runbook.check_as_root || !runbook.remember.is_empty() || runbook.runbook.chosen_by == ChosenBy::Models
 }
@@ -42,61 +43,61 @@ pub(crate) fn results_file(paths: &Paths) -> PolledFile<Vec<CheckRound>> {
     PolledFile::new(paths.run().join("checks/rounds.json"), files::SMALL_FILE)
 }
 
-/// Reads the precondition results that the collector has published for `call`, the warden's request for runbook votes.
-pub(crate) fn read_results(paths: &Paths, call: &BallotRequest) -> Option<CheckRound> {
-    results_file(paths).read().ok()?.into_iter().find(|round| round.is_valid_for(call, clock::now()))
+/// Reads the recent precondition results that the collector has published for the warden's `request` for ballots.
+pub(crate) fn read_results(paths: &Paths, request: &BallotRequest) -> Option<CheckRound> {
+    results_file(paths).read().ok()?.into_iter().find(|round| round.is_valid_for(request, clock::now()))
 }
 
-/// The collector's main loop: runs the checks that the warden's calls need, publishes their results, and starts the
-/// `remember` commands that are due, one at a time.
-pub async fn run(node: RunbookContext, log_reader: Option<Arc<LogReader>>) -> Infallible {
+/// The collector's main loop: runs the checks that the warden's requests for ballots need, publishes their results, and
+/// starts the `remember` commands that are due, one at a time.
+pub async fn run(context: RunbookContext, log_reader: Option<Arc<LogReader>>) -> Infallible {
     let mut checkers = Vec::<PreconditionChecker>::new();
     let mut published = Vec::new();
-    let mut errors = LogThrottle::default();
+    let mut error_log = LogThrottle::default();
     let mut schedule = RememberSchedule::default();
     let mut remembering = JoinSet::new();
 
     loop {
-        let status = node.read_warden_status().await;
-        // A call is the warden's request for runbook votes on a subject, and each call starts a checker. Take at most
-        // one per configured subject, however many the warden's status file lists.
-        let subjects = node.policy.subjects.keys();
-        let calls: Vec<_> =
-            subjects.filter_map(|name| status.calls.iter().find(|call| call.subject == *name)).collect();
-        checkers.retain(|checker| calls.iter().any(|call| checker.is_for(call)));
-        for call in calls {
-            if !checkers.iter().any(|checker| checker.is_for(call)) {
-                let reader = if asks_models(&node, call) { log_reader.clone() } else { None };
-                checkers.push(PreconditionChecker::start(&node.runbooks, call, CheckRunner::Collector, reader));
+        let status = context.read_warden_status().await;
+        // Each request starts a checker. Take at most one per configured subject, however many the warden's status
+        // file lists.
+        let subjects = context.policy.subjects.keys();
+        let requests: Vec<_> =
+            subjects.filter_map(|name| status.calls.iter().find(|request| request.subject == *name)).collect();
+        checkers.retain(|checker| requests.iter().any(|request| checker.is_for(request)));
+        for request in requests {
+            if !checkers.iter().any(|checker| checker.is_for(request)) {
+                let reader = if may_consult_models(&context, request) { log_reader.clone() } else { None };
+                checkers.push(PreconditionChecker::start(&context.runbooks, request, CheckRunner::Collector, reader));
             }
         }
 
         let rounds: Vec<_> = checkers.iter().filter_map(PreconditionChecker::latest_round).collect();
         if rounds != published {
-            match results_file(&node.paths).write(&rounds) {
+            match results_file(&context.paths).write(&rounds) {
                 Ok(()) => published = rounds,
-                Err(error) if errors.say(clock::now()).is_some() => {
+                Err(error) if error_log.say(clock::now()).is_some() => {
                     tracing::error!(%error, "cannot publish the results of the runbooks' checks");
                 }
                 Err(_) => {}
             }
         }
 
-        schedule.update(&node.runbooks, &status, clock::now());
+        schedule.update(&context.runbooks, &status, clock::now());
         remembering.try_join_next();
         if remembering.is_empty()
             && let Some(index) = schedule.take_due(clock::now())
         {
-            remembering.spawn(run_remember_command(node.runbooks[index].clone(), node.paths.clone()));
+            remembering.spawn(run_remember_command(context.runbooks[index].clone(), context.paths.clone()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Whether the warden is asking for ballots now, about a subject that has a runbook which models choose.
-fn asks_models(node: &RunbookContext, call: &BallotRequest) -> bool {
-    call.open
-        && checks::runbooks_for_call(&node.runbooks, call)
+fn may_consult_models(context: &RunbookContext, request: &BallotRequest) -> bool {
+    request.open
+        && checks::runbooks_to_check(&context.runbooks, request)
             .any(|(_, settings)| settings.runbook.chosen_by == ChosenBy::Models)
 }
 
@@ -110,7 +111,7 @@ impl RememberSchedule {
     /// Schedules the `remember` command of each runbook whose subject is healthy, and cancels the others.
     pub(crate) fn update(&mut self, runbooks: &[RunbookSettings], status: &RunbookOverview, now: Timestamp) {
         for (index, RunbookSettings { runbook, remember, .. }) in runbooks.iter().enumerate() {
-            let is_healthy = status.calls.iter().any(|call| call.subject == runbook.subject && call.healthy);
+            let is_healthy = status.calls.iter().any(|request| request.subject == runbook.subject && request.healthy);
             if is_healthy && !remember.is_empty() {
                 self.0.entry(index).or_insert(now + runbook.verify);
             } else {
@@ -121,19 +122,19 @@ impl RememberSchedule {
 
     /// Returns the index of the runbook whose command has been due the longest, and schedules its next run.
     pub(crate) fn take_due(&mut self, now: Timestamp) -> Option<usize> {
-        let (index, due) = self.0.iter_mut().min_by_key(|(_, due)| **due)?;
-        if *due > now {
+        let (index, due_at) = self.0.iter_mut().min_by_key(|(_, due_at)| **due_at)?;
+        if *due_at > now {
             return None;
         }
 
-        *due = now + REMEMBER_INTERVAL;
+        *due_at = now + REMEMBER_INTERVAL;
         Some(*index)
     }
 }
 
+/// Runs the runbook's `remember` command, which saves a healthy state for it to restore later. A failure is logged.
 async fn run_remember_command(settings: RunbookSettings, paths: Paths) {
-    // The `remember` command saves a healthy state for the runbook to restore later. Skip it while the warden is down,
-    // because the warden's leftover status file may wrongly show the subject as healthy.
+    // Skip it while the warden is down, because its leftover status file may wrongly show the subject as healthy.
     if tokio::net::UnixStream::connect(paths.inspect_socket()).await.is_err() {
         return;
     }

@@ -40,17 +40,22 @@ pub enum CommandRunError {
     Other(String),
 }
 
-/// Runs a command with a time limit. `trusted`, if given, holds the leading words of `argv` that only root may control.
-/// The command is refused if another user can replace a file that they name.
-pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<CommandExit, CommandRunError> {
-    run_with_unit_path(None, argv, trusted, limit).await
+/// Runs a command with a time limit. `root_only_words`, if given, are the leading words of `argv` that only root may
+/// control. The command is refused if another user can replace a file that they name.
+pub async fn run(
+    argv: &[String],
+    root_only_words: Option<&[String]>,
+    limit: Duration,
+) -> Result<CommandExit, CommandRunError> {
+    run_with_unit_path(None, argv, root_only_words, limit).await
 }
 
-/// Runs a command as [`run`] does, but also lets it find the Nix packages in the `PATH` of `unit`.
+/// Runs a command with a time limit, and lets it find the Nix packages in the `PATH` of `unit`. The command is refused
+/// if a user other than root can replace a file that `root_only_words` names.
 pub async fn run_with_unit_path(
     unit: Option<&str>,
     argv: &[String],
-    trusted: Option<&[String]>,
+    root_only_words: Option<&[String]>,
     limit: Duration,
 ) -> Result<CommandExit, CommandRunError> {
     let unit_path = match unit {
@@ -60,9 +65,9 @@ pub async fn run_with_unit_path(
     let path = search_path(&[unit_path, std::env::var("PATH").ok()]);
 
     let argv = argv.to_vec();
-    let trusted = trusted.map(<[String]>::to_vec);
+    let root_only_words = root_only_words.map(<[String]>::to_vec);
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
-    let started = tokio::task::spawn_blocking(move || check_and_spawn(&argv, trusted.as_deref(), &path)).await;
+    let started = tokio::task::spawn_blocking(move || check_and_spawn(&argv, root_only_words.as_deref(), &path)).await;
     let (group, mut child, output) = started.map_err(other_error)??;
 
     let ended = tokio::time::timeout(limit, child.wait()).await;
@@ -83,14 +88,14 @@ pub async fn run_with_unit_path(
     }
 }
 
-/// Builds a command's `PATH`: [`PATH`], then those directories of `others` that are in the read-only Nix store. The
-/// rest may belong to a persona, whose programs must not run as root or with an agent's key.
-fn search_path(others: &[Option<String>]) -> String {
+/// Builds a command's `PATH`: [`PATH`], then those directories of `other_paths` that are in the read-only Nix store.
+/// The rest may belong to a persona, whose programs must not run as root or with an agent's key.
+fn search_path(other_paths: &[Option<String>]) -> String {
     let is_in_store = |directory: &&str| {
         directory.starts_with("/nix/store/")
             && Path::new(directory).components().all(|part| part != Component::ParentDir)
     };
-    let packages = others.iter().flatten().flat_map(|path| path.split(':')).filter(is_in_store);
+    let packages = other_paths.iter().flatten().flat_map(|path| path.split(':')).filter(is_in_store);
     [PATH].into_iter().chain(packages).collect::<Vec<_>>().join(":")
 }
 
@@ -107,20 +112,21 @@ fn last_line_suffix(output: &str) -> String {
     }
 }
 
-/// Checks that only root controls the files named in `trusted`, and starts the command in its own process group.
+/// Checks that only root controls the files named in `root_only_words`, and starts the command in its own process
+/// group.
 fn check_and_spawn(
     argv: &[String],
-    trusted: Option<&[String]>,
-    path: &str,
+    root_only_words: Option<&[String]>,
+    search_path: &str,
 ) -> Result<(KillOnDrop, Child, OutputTail), CommandRunError> {
     std::fs::metadata(&argv[0]).map_err(other_error)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
-    if let Some(trusted) = trusted {
+    if let Some(root_only_words) = root_only_words {
         let (program, arguments) =
-            trusted.split_first().ok_or_else(|| CommandRunError::Other("the command is empty".into()))?;
+            root_only_words.split_first().ok_or_else(|| CommandRunError::Other("the command is empty".into()))?;
         trusted_command::check_only_root_can_change(&FileSystemView::this(), program, arguments).map_err(
-            |UntrustedFile { step, why, fix, .. }| {
+            |UntrustedFile { offending_path: step, why, fix, .. }| {
                 CommandRunError::Other(format!(
                     "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
                     step.display()
@@ -130,7 +136,7 @@ fn check_and_spawn(
     }
 
     let mut command = Command::new(&argv[0]);
-    command.args(&argv[1..]).env_clear().env("PATH", path);
+    command.args(&argv[1..]).env_clear().env("PATH", search_path);
     command.envs(std::env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)));
     let (child, output) = process_group::spawn(command).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => CommandRunError::NotExecuted(error.to_string()),

@@ -14,15 +14,17 @@ use zeta_bft_core::protocol::types::Incarnation;
 /// What an agent concluded from its latest sample of k3s.
 #[derive(Clone, Debug)]
 pub struct SampleDiagnosis {
-    pub run: Incarnation,
+    pub incarnation: Incarnation,
     /// The rule that matched, if it is built in.
     pub rule: Option<String>,
-    /// Whether `run` itself has failed. Otherwise any evidence is from earlier runs, and may predate a fix.
+    /// Whether that run of k3s itself has failed. Otherwise any evidence is from earlier runs, and may predate a fix.
     pub has_failed: bool,
 }
 
 impl SampleDiagnosis {
-    /// Withdraws from `ballot` whatever this diagnosis does not support, by the rules at the top of this module.
+    /// Withdraws from a ballot that names a fault the built-in runbooks that cannot fix the diagnosed fault, and those
+    /// that yield to another applicable one. Unless the run of k3s that `verdict` is about has itself failed, the
+    /// ballot also loses its fault, and then authorises only preventive runbooks.
     pub(crate) fn restrict_ballot(
         &self,
         ballot: &mut RunbookBallot,
@@ -33,15 +35,15 @@ impl SampleDiagnosis {
             return;
         }
 
-        let entry_of = |index: usize| ENTRIES.iter().find(|entry| entry.is_source_of(&runbooks[index]));
+        let catalogue_entry = |index: usize| ENTRIES.iter().find(|entry| entry.is_source_of(&runbooks[index]));
         for (index, holds) in &mut ballot.checks {
-            *holds &= entry_of(*index).is_none_or(|entry| self.supports(entry, verdict.reason));
+            *holds &= catalogue_entry(*index).is_none_or(|entry| self.may_be_fixed_by(entry, verdict.reason));
         }
 
         let holding = ballot.checks.iter().filter(|(_, holds)| **holds);
-        let applicable: Vec<_> = holding.filter_map(|(index, _)| Some(entry_of(*index)?.name)).collect();
+        let applicable: Vec<_> = holding.filter_map(|(index, _)| Some(catalogue_entry(*index)?.name)).collect();
         for (index, holds) in &mut ballot.checks {
-            if let Some(entry) = entry_of(*index)
+            if let Some(entry) = catalogue_entry(*index)
                 && let Some(preferred) = entry.yields_to
                 && applicable.contains(&preferred)
             {
@@ -49,15 +51,17 @@ impl SampleDiagnosis {
             }
         }
 
-        if !self.has_failed || self.run != verdict.incarnation {
+        if !self.has_failed || self.incarnation != verdict.incarnation {
             ballot.fault = None;
         } else {
-            ballot.due.retain(|index, _| entry_of(*index).is_none_or(|entry| self.supports(entry, verdict.reason)));
+            ballot.due.retain(|index, _| {
+                catalogue_entry(*index).is_none_or(|entry| self.may_be_fixed_by(entry, verdict.reason))
+            });
         }
     }
 
     /// Whether `entry` may fix the diagnosed fault. Under a rule that the operator wrote, only its `reason` is known.
-    fn supports(&self, entry: &CatalogueEntry, reason: Reason) -> bool {
+    fn may_be_fixed_by(&self, entry: &CatalogueEntry, reason: Reason) -> bool {
         match (&self.rule, reason) {
             (Some(rule), _) => entry.can_fix(rule),
             (None, Reason::DiskFull) => entry.can_fix("disk-full"),
@@ -73,8 +77,8 @@ mod tests {
 
     fn supported(rule: Option<&str>, reason: Reason) -> Vec<&'static str> {
         let diagnosis =
-            SampleDiagnosis { run: Incarnation::default(), rule: rule.map(str::to_owned), has_failed: true };
-        ENTRIES.iter().filter(|entry| diagnosis.supports(entry, reason)).map(|entry| entry.name).collect()
+            SampleDiagnosis { incarnation: Incarnation::default(), rule: rule.map(str::to_owned), has_failed: true };
+        ENTRIES.iter().filter(|entry| diagnosis.may_be_fixed_by(entry, reason)).map(|entry| entry.name).collect()
     }
 
     #[test]

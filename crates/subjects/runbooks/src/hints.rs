@@ -6,7 +6,7 @@ use crate::catalogue::{
 };
 use crate::settings::RunbookSettings;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 impl CatalogueEntry {
     /// Whether this built-in runbook is among the `configured` ones. A runbook that is enabled per Kubernetes workload
@@ -15,7 +15,7 @@ impl CatalogueEntry {
         configured.iter().any(|settings| self.is_source_of(settings))
     }
 
-    /// Whether `settings` were built from this entry, and so run its script.
+    /// Whether `settings` were built from this entry: their command is `SCRIPT VERB NAME ...`, with this entry's name.
     pub(crate) fn is_source_of(&self, settings: &RunbookSettings) -> bool {
         matches!(&settings.run[..], [program, _, entry, ..] if program == SCRIPT && entry == self.name)
     }
@@ -42,29 +42,29 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
 
 /// Says where the copy of the server token is, if a runbook keeps one, and how to restore it.
 fn token_copy_hint(configured: &[RunbookSettings]) -> Option<String> {
-    let unit_of = |name: &str| {
+    let unit_of_enabled_runbook = |name: &str| {
         configured.iter().find_map(|settings| match &settings.run[..] {
             [program, _, entry, unit, ..] if program == SCRIPT && entry == name => Some(unit),
             _ => None,
         })
     };
 
-    let (unit, step) = match unit_of(ROLL_BACK_TOKEN) {
+    let (unit, advice) = match unit_of_enabled_runbook(ROLL_BACK_TOKEN) {
         Some(unit) => {
             (unit, "is on. Approve it only once k3s's configuration no longer has the wrong token".to_owned())
         }
         None => (
-            unit_of(RESTORE_TOKEN)?,
-            format!("can restore it, but is off: {}", platform().add_runbook_advice(ROLL_BACK_TOKEN)),
+            unit_of_enabled_runbook(RESTORE_TOKEN)?,
+            format!("can restore it, but is off: {}", current_platform().add_runbook_advice(ROLL_BACK_TOKEN)),
         ),
     };
-    Some(format!("Look for the last healthy token in /var/lib/zeta-bft-runbooks/{unit}. {ROLL_BACK_TOKEN} {step}."))
+    Some(format!("Look for the last healthy token in /var/lib/zeta-bft-runbooks/{unit}. {ROLL_BACK_TOKEN} {advice}."))
 }
 
 /// Suggests the built-in runbooks that free disk space, if a warning's cause and key meet their precondition.
-pub fn hint_for_warning(cause: PageCause, key: &str, configured: &[RunbookSettings]) -> Option<String> {
+pub fn hint_for_warning(cause: PageCause, warning_key: &str, configured: &[RunbookSettings]) -> Option<String> {
     let (disk_cause, key_prefix) = DISK_WARNING;
-    if cause != disk_cause || !key.starts_with(key_prefix) {
+    if cause != disk_cause || !warning_key.starts_with(key_prefix) {
         return None;
     }
     hint_for_entries(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured)
@@ -81,21 +81,26 @@ pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Op
         None => {
             format!(
                 "{RESTART_WORKLOAD} may help: list {workload} in `workloads` of {}.",
-                platform().table_name("runbooks.restart-workload")
+                current_platform().table_name("runbooks.restart-workload")
             )
         }
     })
 }
 
-/// Writes one sentence for each entry: that it is enabled, or how to enable it. `None` if there are no entries.
+/// Writes one sentence for each entry: that it is enabled, or how to enable it. An entry that needs a saved state can
+/// help only next time. `None` if there are no entries.
 fn hint_for_entries<'a>(
     entries: impl Iterator<Item = &'a CatalogueEntry>,
     configured: &[RunbookSettings],
 ) -> Option<String> {
-    let sentences = entries.map(|entry| match (entry.name, entry.is_enabled(configured), entry.remembers) {
+    let sentences = entries.map(|entry| match (entry.name, entry.is_enabled(configured), entry.has_remember_command) {
         (name, true, _) => format!("{name} is on; see `zeta-bft runbooks`."),
-        (name, false, true) => format!("{name} is off. For next time, {}.", platform().add_runbook_advice(name)),
-        (name, false, false) => format!("{name} may help, but is off: {}.", platform().add_runbook_advice(name)),
+        (name, false, true) => {
+            format!("{name} is off. For next time, {}.", current_platform().add_runbook_advice(name))
+        }
+        (name, false, false) => {
+            format!("{name} may help, but is off: {}.", current_platform().add_runbook_advice(name))
+        }
     });
     sentences.reduce(|all, next| format!("{all} {next}"))
 }

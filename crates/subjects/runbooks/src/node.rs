@@ -10,6 +10,7 @@ use zeta_bft_host::paths::Paths;
 /// How often the warden's status file is read, and how often an agent renews its ballots (its votes on runbooks).
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The node's paths, policy and runbooks, which the agents and the collector both need.
 #[derive(Clone, Debug)]
 pub struct RunbookContext {
     pub paths: Paths,

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
-use zeta_bft_core::protocol::runbook::question::NONE;
+use zeta_bft_core::protocol::runbook::question::NO_RUNBOOK_ANSWER;
 use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_policy::never;
@@ -91,41 +91,46 @@ pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Ite
     ENTRIES.iter().filter(move |entry| entry.is_safe_anywhere && !is_configured(entry.name))
 }
 
-/// Reads all runbooks, sorted by name.
+/// Reads all runbooks, sorted by name. A table with a `run` key defines a custom runbook, and any other selects a
+/// built-in one. `roll-back-config` also enables `roll-back-config-any`.
 pub fn read_runbooks(
     tables: &MergedTable<&BTreeMap<Spanned<String>, RunbookFragment>>,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
-    k3s: &[K3sSubject<'_>],
+    k3s_subjects: &[K3sSubject<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
     let mut all = BTreeMap::new();
-    let names_any_config = tables.map_keys(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
+    let has_any_config_table =
+        tables.keys_with_locations(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
 
-    for (name, header) in tables.map_keys(|tables| *tables) {
-        let table = tables.table(|tables| tables.get(name));
-        let is_custom = table.get(|it| &it.run).is_some();
+    for (name, header) in tables.keys_with_locations(|tables| *tables) {
+        let table = tables.subtable(|tables| tables.get(name));
+        let is_custom = table.get(|fragment| &fragment.run).is_some();
         let is_built_in = |entry_name: &str| !is_custom && name == entry_name;
-        if let Some(at) = table.get(|it| &it.workloads)
+        if let Some(located) = table.get(|fragment| &fragment.workloads)
             && !is_built_in(RESTART_WORKLOAD)
         {
-            return at.refuse(format!("`workloads` belongs to the built-in [runbooks.{RESTART_WORKLOAD}]"));
+            return located.refuse(format!("`workloads` belongs to the built-in [runbooks.{RESTART_WORKLOAD}]"));
         }
-        if let Some(at) = table.get(|it| &it.air_gapped)
+        if let Some(located) = table.get(|fragment| &fragment.air_gapped)
             && !is_built_in(PRUNE_IMAGES)
         {
-            return at.refuse(format!("`air_gapped` belongs to the built-in [runbooks.{PRUNE_IMAGES}]"));
+            return located.refuse(format!("`air_gapped` belongs to the built-in [runbooks.{PRUNE_IMAGES}]"));
         }
-        if let Some(at) = table.get(|it| &it.unedited_for)
+        if let Some(located) = table.get(|fragment| &fragment.unedited_for)
             && !is_built_in(ROLL_BACK_CONFIG)
         {
-            return at.refuse(format!("`unedited_for` belongs to the built-in [runbooks.{ROLL_BACK_CONFIG}]"));
+            return located.refuse(format!("`unedited_for` belongs to the built-in [runbooks.{ROLL_BACK_CONFIG}]"));
         }
 
         let runbooks = if is_custom {
             vec![read_custom_runbook(name, &header, &table, subjects)?]
-        } else if name == ROLL_BACK_CONFIG && !names_any_config {
-            built_in::read(name, &header, &table, k3s)?.into_iter().flat_map(built_in::with_any_config).collect()
+        } else if name == ROLL_BACK_CONFIG && !has_any_config_table {
+            built_in::read(name, &header, &table, k3s_subjects)?
+                .into_iter()
+                .flat_map(built_in::with_any_config_runbook)
+                .collect()
         } else {
-            built_in::read(name, &header, &table, k3s)?
+            built_in::read(name, &header, &table, k3s_subjects)?
         };
 
         for settings in runbooks {
@@ -149,43 +154,51 @@ fn read_custom_runbook(
 ) -> Result<RunbookSettings, ConfigError> {
     // Runbook names follow the same rule as node names.
     NodeId::new(name).map_err(|error| header.error(NameError { what: "runbook name", ..error }.to_string()))?;
-    if name == NONE {
+    if name == NO_RUNBOOK_ANSWER {
         return header.refuse("a model answers `none` to decline every runbook: choose another name");
     }
     let missing = |key: &str| header.error(format!("runbook {name} has no `{key}`"));
-    let is_set = |flag: Option<Located<'_, bool>>| flag.is_some_and(|at| *at.value);
+    let is_set = |flag: Option<Located<'_, bool>>| flag.is_some_and(|located| *located.value);
 
-    let at = table.get(|it| &it.subject).ok_or_else(|| missing("subject"))?;
-    at.place.check_known("subject", at.value, &subjects.keys().map(SubjectName::as_str).collect::<Vec<_>>())?;
-    let (subject, policy) = subjects.iter().find(|(known, _)| known.as_str() == at.value).expect("it is known");
-    let as_persona = table.get(|it| &it.user).filter(|at| *at.value == UserWord::Persona);
-    if let Some(at) = &as_persona
+    let located = table.get(|fragment| &fragment.subject).ok_or_else(|| missing("subject"))?;
+    located.location.check_known(
+        "subject",
+        located.value,
+        &subjects.keys().map(SubjectName::as_str).collect::<Vec<_>>(),
+    )?;
+    let (subject, policy) = subjects.iter().find(|(known, _)| known.as_str() == located.value).expect("it is known");
+    let as_persona = table.get(|fragment| &fragment.user).filter(|located| *located.value == UserWord::Persona);
+    if let Some(located) = &as_persona
         && !matches!(policy.kind, SubjectKind::Wrapper(_))
     {
-        return at.refuse(format!("{subject} is not a persona, so its runbooks run as root"));
+        return located.refuse(format!("{subject} is not a persona, so its runbooks run as root"));
     }
 
-    let undo = table.get(|it| &it.undo);
-    if let Some(at) = undo.as_ref().filter(|at| to_json(at.value).len() > Runbook::MAX_UNDO) {
-        return at.refuse(format!("`undo` is longer than {} bytes: put it in a script", Runbook::MAX_UNDO));
+    let undo = table.get(|fragment| &fragment.undo);
+    if let Some(located) = undo.as_ref().filter(|located| to_json(located.value).len() > Runbook::MAX_UNDO) {
+        return located.refuse(format!("`undo` is longer than {} bytes: put it in a script", Runbook::MAX_UNDO));
     }
-    let is_safe = undo.is_some() || is_set(table.get(|it| &it.harmless_to_repeat));
-    let chosen_by = match table.get(|it| &it.chosen_by) {
-        Some(at) if *at.value != ChosenBy::Operator && !is_safe => {
+    let is_safe = undo.is_some() || is_set(table.get(|fragment| &fragment.harmless_to_repeat));
+    let chosen_by = match table.get(|fragment| &fragment.chosen_by) {
+        Some(located) if *located.value != ChosenBy::Operator && !is_safe => {
             let fix = "add `undo`, or harmless_to_repeat = true, or write chosen_by = \"operator\"";
-            return at.refuse(format!("a runbook without an undo needs the operator: {fix}"));
+            return located.refuse(format!("a runbook without an undo needs the operator: {fix}"));
         }
-        at => at.map_or(ChosenBy::Operator, |at| *at.value),
+        located => located.map_or(ChosenBy::Operator, |located| *located.value),
     };
-    let is_approved = chosen_by == ChosenBy::Operator;
+    let needs_approval = chosen_by == ChosenBy::Operator;
+    // The check runs by itself, whoever chooses the runbook.
+    let check_needs_approval = false;
 
     Ok(RunbookSettings {
         runbook: Runbook {
             name: name.to_owned(),
             subject: subject.clone(),
-            description: validate_description(&table.get(|it| &it.description).ok_or_else(|| missing("description"))?)?,
+            description: validate_description(
+                &table.get(|fragment| &fragment.description).ok_or_else(|| missing("description"))?,
+            )?,
             undo: match undo {
-                Some(at) => validate_command(&at, is_approved)?,
+                Some(located) => validate_command(&located, needs_approval)?,
                 None => Vec::new(),
             },
             limit: read_time_limit(table, Duration::from_mins(1))?,
@@ -193,41 +206,44 @@ fn read_custom_runbook(
             chosen_by,
             preventive: false,
         },
-        check: validate_command(&table.get(|it| &it.check).ok_or_else(|| missing("check"))?, false)?,
-        check_as_root: is_set(table.get(|it| &it.check_as_root)),
-        run: validate_command(&table.get(|it| &it.run).ok_or_else(|| missing("run"))?, is_approved)?,
+        check: validate_command(
+            &table.get(|fragment| &fragment.check).ok_or_else(|| missing("check"))?,
+            check_needs_approval,
+        )?,
+        check_as_root: is_set(table.get(|fragment| &fragment.check_as_root)),
+        run: validate_command(&table.get(|fragment| &fragment.run).ok_or_else(|| missing("run"))?, needs_approval)?,
         as_persona: as_persona.is_some(),
         persona_unit: as_persona.map(|_| policy.unit.clone()),
-        restart: is_set(table.get(|it| &it.restart)),
+        restart: is_set(table.get(|fragment| &fragment.restart)),
         remember: Vec::new(),
         warning: None,
     })
 }
 
 fn read_time_limit(table: &MergedTable<&RunbookFragment>, default: Duration) -> Result<Duration, ConfigError> {
-    duration_in_range(table.get(|it| &it.limit), default, Duration::from_secs(1)..=Duration::from_mins(30))
+    duration_in_range(table.get(|fragment| &fragment.limit), default, Duration::from_secs(1)..=Duration::from_mins(30))
 }
 
 fn read_verify_time(table: &MergedTable<&RunbookFragment>) -> Result<Duration, ConfigError> {
     duration_in_range(
-        table.get(|it| &it.verify),
+        table.get(|fragment| &fragment.verify),
         Duration::from_mins(5),
         Duration::from_secs(1)..=Duration::from_hours(1),
     )
 }
 
-fn validate_description(at: &Located<'_, String>) -> Result<String, ConfigError> {
-    let text = at.value.trim();
+fn validate_description(located: &Located<'_, String>) -> Result<String, ConfigError> {
+    let text = located.value.trim();
     if text.is_empty() || text.len() > Runbook::MAX_DESCRIPTION || text.contains(char::is_control) {
-        return at.refuse(format!("`description` must be one line of 1 to {} bytes", Runbook::MAX_DESCRIPTION));
+        return located.refuse(format!("`description` must be one line of 1 to {} bytes", Runbook::MAX_DESCRIPTION));
     }
     Ok(text.to_owned())
 }
 
 /// Validates a runbook's command. Some dangerous commands are allowed only if the operator approves each run
-/// (`is_approved`).
-fn validate_command(at: &Located<'_, Vec<String>>, is_approved: bool) -> Result<Vec<String>, ConfigError> {
-    let argv = at.absolute_command()?;
-    never::check_command(&argv, is_approved).map_err(|error| at.place.error(error.to_string()))?;
+/// (`needs_approval`).
+fn validate_command(located: &Located<'_, Vec<String>>, needs_approval: bool) -> Result<Vec<String>, ConfigError> {
+    let argv = located.to_absolute_argv()?;
+    never::check_command(&argv, needs_approval).map_err(|error| located.location.error(error.to_string()))?;
     Ok(argv)
 }

@@ -29,7 +29,7 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
-use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_net::grpc::client::connect_with_rare_pings;
 use zeta_bft_net::runbook_v1::VoteRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_published::warnings::WarningBoard;
@@ -55,12 +55,12 @@ pub trait ObservationSource: Send + Sync {
 }
 
 pub struct RunbookVoter<O> {
-    pub node: RunbookContext,
+    pub context: RunbookContext,
     pub persona: PersonaId,
     pub vendor: VendorId,
     pub key: SigningKey,
     /// The agent's warnings about each k3s subject.
-    pub boards: BTreeMap<SubjectName, WarningBoard>,
+    pub warning_boards: BTreeMap<SubjectName, WarningBoard>,
     pub observer: O,
 }
 
@@ -68,51 +68,52 @@ pub struct RunbookVoter<O> {
 struct OpenVote {
     checker: PreconditionChecker,
     consultation: Option<ModelConsultation>,
-    lacks_collector: bool,
-    refusals: u32,
+    has_logged_missing_collector: bool,
+    refusals_in_a_row: u32,
 }
 
 impl<O: ObservationSource> RunbookVoter<O> {
-    /// Polls the warden for open runbook votes (`calls`), and sends this agent's ballot for each. Never returns.
+    /// Polls the warden for its requests for ballots, and sends this agent's ballot for each. Never returns.
     pub async fn run(self) {
         self.log_hidden_paths().await;
-        let mut cases = BTreeMap::<SubjectName, OpenVote>::new();
+        let mut votes = BTreeMap::<SubjectName, OpenVote>::new();
         let mut warden = None;
         loop {
-            let mut calls = self.node.read_warden_status().await.calls;
-            calls.retain(|call| self.may_vote_on(&call.subject));
-            cases.retain(|_, case| calls.iter().any(|call| case.checker.is_for(call)));
-            for call in &calls {
-                let case = cases.entry(call.subject.clone()).or_insert_with(|| self.start_vote(call));
-                let Some(report) = self.build_report(call, case).await else { continue };
+            let mut requests = self.context.read_warden_status().await.calls;
+            requests.retain(|request| self.may_vote_on(&request.subject));
+            votes.retain(|_, vote| requests.iter().any(|request| vote.checker.is_for(request)));
+            for request in &requests {
+                let vote = votes.entry(request.subject.clone()).or_insert_with(|| self.start_vote(request));
+                let Some(report) = self.build_ballot_report(request, vote).await else { continue };
                 let sent = tokio::time::timeout(BALLOT_TTL, self.send_ballot(&mut warden, &report)).await;
                 let error = sent.unwrap_or_else(|_| Err("timed out".to_owned())).err();
-                case.refusals = if error.is_some() { case.refusals.saturating_add(1) } else { 0 };
-                if case.refusals == REFUSALS_TO_LOG {
-                    tracing::warn!(subject = %call.subject, error, "the warden does not accept runbook ballots");
+                vote.refusals_in_a_row = if error.is_some() { vote.refusals_in_a_row.saturating_add(1) } else { 0 };
+                if vote.refusals_in_a_row == REFUSALS_TO_LOG {
+                    tracing::warn!(subject = %request.subject, error, "the warden does not accept runbook ballots");
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn runner(&self) -> CheckRunner {
-        if ServiceManager::for_paths(&self.node.paths) == ServiceManager::Up {
+    fn check_runner(&self) -> CheckRunner {
+        if ServiceManager::for_paths(&self.context.paths) == ServiceManager::Up {
             CheckRunner::Up
         } else {
             CheckRunner::Agent
         }
     }
 
+    /// Whether `subject` is configured, and is not an agent of this agent's own vendor.
     fn may_vote_on(&self, subject: &SubjectName) -> bool {
-        self.node.policy.subject(subject).is_some_and(|subject| subject.excluded_vendor() != Some(&self.vendor))
+        self.context.policy.subject(subject).is_some_and(|subject| subject.excluded_vendor() != Some(&self.vendor))
     }
 
     /// Logs an error for each check that names a path hidden from the agent. Runs at start-up, so that the operator can
     /// fix the check before a fault occurs.
     async fn log_hidden_paths(&self) {
-        for RunbookSettings { runbook, check, check_as_root, .. } in &self.node.runbooks {
-            if self.runner() == CheckRunner::Agent
+        for RunbookSettings { runbook, check, check_as_root, .. } in &self.context.runbooks {
+            if self.check_runner() == CheckRunner::Agent
                 && !check_as_root
                 && let Err(error) = checks::require_visible_paths(check).await
             {
@@ -121,20 +122,23 @@ impl<O: ObservationSource> RunbookVoter<O> {
         }
     }
 
-    fn start_vote(&self, call: &BallotRequest) -> OpenVote {
-        let checker = PreconditionChecker::start(&self.node.runbooks, call, self.runner(), None);
-        OpenVote { checker, consultation: None, lacks_collector: false, refusals: 0 }
+    fn start_vote(&self, request: &BallotRequest) -> OpenVote {
+        let checker = PreconditionChecker::start(&self.context.runbooks, request, self.check_runner(), None);
+        OpenVote { checker, consultation: None, has_logged_missing_collector: false, refusals_in_a_row: 0 }
     }
 
-    /// Builds this agent's reply to `call`, the warden's request for ballots. `None` if the agent does not vote now.
-    async fn build_report(&self, call: &BallotRequest, case: &mut OpenVote) -> Option<BallotReport> {
-        self.update_consultation(call, case);
+    /// Builds this agent's reply to the warden's `request` for ballots: a signed ballot that says which preconditions
+    /// hold, with evidence if the models may have to choose. `None` while checks are still running, if the agent has no
+    /// verdict, or if the request is not open and no preventive runbook applies.
+    async fn build_ballot_report(&self, request: &BallotRequest, vote: &mut OpenVote) -> Option<BallotReport> {
+        self.update_consultation(request, vote);
 
-        let CheckRound { checks: results, mut due, log, .. } = self.merged_round(call, case)?;
+        let CheckRound { checks: results, due: mut applicable_at, log, .. } =
+            self.merged_check_results(request, vote)?;
         let mut preconditions = BTreeMap::new();
         let mut is_for_models = false;
-        for (index, runbook) in checks::runbooks_for_call(&self.node.runbooks, call) {
-            let holds = match (results.get(&index), self.has_warning(runbook)) {
+        for (index, runbook) in checks::runbooks_to_check(&self.context.runbooks, request) {
+            let holds = match (results.get(&index), self.sees_required_warning(runbook)) {
                 (Some(true), Some(true)) => true,
                 (Some(false), _) | (_, Some(false)) => false,
                 _ => continue,
@@ -143,69 +147,70 @@ impl<O: ObservationSource> RunbookVoter<O> {
             is_for_models |= holds && runbook.runbook.chosen_by == ChosenBy::Models;
         }
 
-        if !call.open && !preconditions.values().any(|holds| *holds) {
+        if !request.open && !preconditions.values().any(|holds| *holds) {
             return None;
         }
 
         // The collector may have loaded a longer list of runbooks.
-        due.retain(|index, _| preconditions.contains_key(index));
+        applicable_at.retain(|index, _| preconditions.contains_key(index));
 
-        let verdict = self.observer.verdict(&call.subject).await?;
+        let verdict = self.observer.verdict(&request.subject).await?;
         let mut ballot = RunbookBallot {
             checks: preconditions,
-            due,
-            answer: case.consultation.as_ref().and_then(ModelConsultation::answer),
-            ..RunbookBallot::new(call, self.node.policy.digest, &verdict, clock::now())
+            due: applicable_at,
+            answer: vote.consultation.as_ref().and_then(ModelConsultation::answer),
+            ..RunbookBallot::new(request, self.context.policy.digest, &verdict, clock::now())
         };
-        if let Some(diagnosis) = self.observer.diagnosis(&call.subject) {
-            diagnosis.restrict_ballot(&mut ballot, &verdict, &self.node.runbooks);
+        if let Some(diagnosis) = self.observer.diagnosis(&request.subject) {
+            diagnosis.restrict_ballot(&mut ballot, &verdict, &self.context.runbooks);
         }
 
-        let notes = if is_for_models { evidence_notes(self.observer.notes(&call.subject), log) } else { Vec::new() };
+        let notes = if is_for_models { evidence_notes(self.observer.notes(&request.subject), log) } else { Vec::new() };
         Some(BallotReport { ballot: ballot.sign(&self.persona, &self.key), notes })
     }
 
-    /// Keeps the agent's model working on the question in `call`. A new question replaces the running consultation, and
-    /// a call that does not ask this persona ends it.
-    fn update_consultation(&self, call: &BallotRequest, case: &mut OpenVote) {
-        let is_asked = call.asked.iter().any(|name| name == self.persona.as_str());
-        let digest = match &call.question {
+    /// Keeps the agent's model working on the question in `request`. A new question replaces the running consultation,
+    /// and a call that does not ask this persona ends it.
+    fn update_consultation(&self, request: &BallotRequest, vote: &mut OpenVote) {
+        let is_asked = request.asked.iter().any(|name| name == self.persona.as_str());
+        let digest = match &request.question {
             Some(question) if is_asked => question.digest(),
             _ => {
-                case.consultation = None;
+                vote.consultation = None;
                 return;
             }
         };
-        if case.consultation.as_ref().is_some_and(|consultation| consultation.digest == digest) {
+        if vote.consultation.as_ref().is_some_and(|consultation| consultation.digest == digest) {
             return;
         }
 
         // Stop the previous consultation before the next one starts.
-        case.consultation = None;
-        let document = self.observer.document(call.subject.clone(), digest.clone());
-        case.consultation =
-            Some(ModelConsultation::start(self.node.paths.wrapper_socket(&self.persona), digest, document));
+        vote.consultation = None;
+        let document = self.observer.document(request.subject.clone(), digest.clone());
+        vote.consultation =
+            Some(ModelConsultation::start(self.context.paths.wrapper_socket(&self.persona), digest, document));
     }
 
-    /// Merges the agent's check results with the collector's. `None` while still waiting for either.
-    fn merged_round(&self, call: &BallotRequest, case: &mut OpenVote) -> Option<CheckRound> {
-        let mut round = case.checker.latest_round()?;
-        let needs_collector = self.runner() != CheckRunner::Up
-            && checks::runbooks_for_call(&self.node.runbooks, call)
+    /// Merges the agent's check results with the collector's. `None` while still waiting for either. After
+    /// [`COLLECTOR_WAIT`], it goes on without the collector's, and logs that once.
+    fn merged_check_results(&self, request: &BallotRequest, vote: &mut OpenVote) -> Option<CheckRound> {
+        let mut round = vote.checker.latest_round()?;
+        let needs_collector = self.check_runner() != CheckRunner::Up
+            && checks::runbooks_to_check(&self.context.runbooks, request)
                 .any(|(_, runbook)| collector::has_work_for(runbook));
         if !needs_collector {
             return Some(round);
         }
 
-        if let Some(collected) = collector::read_results(&self.node.paths, call) {
+        if let Some(collected) = collector::read_results(&self.context.paths, request) {
             round.checks.extend(collected.checks);
             round.due.extend(collected.due);
             round.log = collected.log;
-            case.lacks_collector = false;
-        } else if clock::now() < case.checker.started_at + COLLECTOR_WAIT {
+            vote.has_logged_missing_collector = false;
+        } else if clock::now() < vote.checker.started_at + COLLECTOR_WAIT {
             return None;
-        } else if !std::mem::replace(&mut case.lacks_collector, true) {
-            let subject = &call.subject;
+        } else if !std::mem::replace(&mut vote.has_logged_missing_collector, true) {
+            let subject = &request.subject;
             let unit = collector::UNIT;
             tracing::error!(%subject, "no results for runbooks with check_as_root; see `systemctl status {unit}`");
         }
@@ -214,21 +219,27 @@ impl<O: ObservationSource> RunbookVoter<O> {
 
     /// A runbook may require a certain warning as part of its precondition. Returns whether this agent sees that
     /// warning, or `None` if it cannot tell. True if the runbook requires no warning.
-    fn has_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
+    fn sees_required_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
         let Some((cause, prefix)) = &runbook.warning else { return Some(true) };
-        self.boards.get(&runbook.runbook.subject)?.has_key_with_prefix(*cause, prefix)
+        self.warning_boards.get(&runbook.runbook.subject)?.has_key_with_prefix(*cause, prefix)
     }
 
-    /// Sends a ballot to the warden. `warden` caches the connection, which is kept only if the ballot is accepted.
-    async fn send_ballot(&self, warden: &mut Option<Channel>, report: &BallotReport) -> Result<(), String> {
-        let channel = match warden.take() {
+    /// Sends a ballot to the warden. `warden_channel` caches the connection, which is kept only if the ballot is
+    /// accepted.
+    async fn send_ballot(&self, warden_channel: &mut Option<Channel>, report: &BallotReport) -> Result<(), String> {
+        let channel = match warden_channel.take() {
             Some(channel) => channel,
-            None => connect_quietly(&self.node.paths.warden_socket()).await.map_err(|error| error.to_string())?.channel,
+            None => {
+                connect_with_rare_pings(&self.context.paths.warden_socket())
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .channel
+            }
         };
 
         let sent = RunbookServiceClient::new(channel.clone()).vote(VoteRequest { report: to_json(report) }).await;
         sent.map_err(|status| status.message().to_owned())?;
-        *warden = Some(channel);
+        *warden_channel = Some(channel);
         Ok(())
     }
 }

@@ -1,20 +1,20 @@
 //! Tells the operator how to give the agents a credential, and configures one that arrives after k3s was guarded.
 
-use super::add_fragment;
+use super::add_config_fragment;
 use crate::commands::error::Failure;
 use std::path::Path;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guard::{self, K3sInstallation};
 
 pub(super) fn is_installed(directory: &Path) -> bool {
     ["client.crt", "client.key"].iter().all(|name| directory.join(name).exists())
 }
 
-pub(super) fn explain_how_to_issue(found: &K3sInstallation) {
-    let program = platform().credential_program();
-    let arguments = if found.setup.server { "" } else { " --for NODE --out /root/NODE" };
-    let server = if found.setup.server { "this" } else { "a" };
+pub(super) fn explain_how_to_issue(installation: &K3sInstallation) {
+    let program = current_platform().k3s_credential_program();
+    let arguments = if installation.setup.server { "" } else { " --for NODE --out /root/NODE" };
+    let server = if installation.setup.server { "this" } else { "a" };
 
     say!(
         "The agents have no client certificate, so they cannot read readiness. On {server} server, run \
@@ -25,7 +25,7 @@ pub(super) fn explain_how_to_issue(found: &K3sInstallation) {
 /// Configures the installed credential for `subject`, which has none. Returns whether the configuration changed.
 pub(super) fn configure_installed(paths: &Paths, subject: &str, dry_run: bool) -> Result<bool, Failure> {
     let directory = guard::credential_directory(paths);
-    if platform().is_nixos() || !is_installed(&directory) {
+    if current_platform().is_nixos() || !is_installed(&directory) {
         return Ok(false);
     }
 
@@ -41,11 +41,11 @@ pub(super) fn configure_installed(paths: &Paths, subject: &str, dry_run: bool) -
     }
 
     let text = format!("[subjects.{subject:?}]\n{line}\n");
-    add_fragment(paths, &paths.conf_d().join("k3s-credential.toml"), &text, "the credential", dry_run)
+    add_config_fragment(paths, &paths.conf_d().join("k3s-credential.toml"), &text, "the credential", dry_run)
 }
 
 fn is_newer(file: &Path, other: &Path) -> bool {
-    let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
     match (modified(file), modified(other)) {
         (Some(file), Some(other)) => file > other,
         _ => false,

@@ -5,24 +5,24 @@ use crate::commands::error::Failure;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guard::K3sInstallation;
 
 pub(super) struct RbacManifest {
     /// The file's name in [`SHARE_DIR`].
-    source: &'static str,
+    source_name: &'static str,
     /// Its name in `server/manifests`.
-    target: &'static str,
+    installed_name: &'static str,
     /// The SHA-256 of each version that was shipped.
-    versions: &'static [&'static str],
+    shipped_digests: &'static [&'static str],
     /// What an operator must know when an earlier version is replaced.
     update_note: Option<&'static str>,
 }
 
 pub(super) const PROBES: RbacManifest = RbacManifest {
-    source: "rbac.yaml",
-    target: "zeta-bft.yaml",
-    versions: &[
+    source_name: "rbac.yaml",
+    installed_name: "zeta-bft.yaml",
+    shipped_digests: &[
         "cdccd7a157396e31bd894d48af49400166f3d54aa0c0f921d4b9f90ff0e59f54",
         "4871ec349bbd94721d698399326dc8e65f016e1d690cb0140a3038dd1fca6d71",
     ],
@@ -30,9 +30,9 @@ pub(super) const PROBES: RbacManifest = RbacManifest {
 };
 
 pub(super) const PODS: RbacManifest = RbacManifest {
-    source: "rbac-pods.yaml",
-    target: "zeta-bft-pods.yaml",
-    versions: &[
+    source_name: "rbac-pods.yaml",
+    installed_name: "zeta-bft-pods.yaml",
+    shipped_digests: &[
         "5abfb04f337b11b938a19fa9015ee9d3166aedb2e8dcd5f7f8841fc9b65a4ae5",
         "b2878ea7e34ba58ddb41994c62a1bb71b540c72f8eb46b9fb037b88660f91f4b",
     ],
@@ -42,32 +42,33 @@ pub(super) const PODS: RbacManifest = RbacManifest {
 };
 
 /// Updates the installed manifests. A missing one is not installed, because the operator may have withdrawn its rights.
-pub(super) fn update_installed(found: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
-    if platform().is_nixos() {
+pub(super) fn update_installed(installation: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
+    if current_platform().is_nixos() {
         return Ok(());
     }
 
     for manifest in [PROBES, PODS] {
-        if manifest.installed_path(found).exists() {
-            manifest.install(found, dry_run)?;
+        if manifest.installed_path(installation).exists() {
+            manifest.install(installation, dry_run)?;
         }
     }
     Ok(())
 }
 
 impl RbacManifest {
-    fn installed_path(&self, found: &K3sInstallation) -> PathBuf {
-        found.setup.data_dir.join("server/manifests").join(self.target)
+    fn installed_path(&self, installation: &K3sInstallation) -> PathBuf {
+        installation.setup.data_dir.join("server/manifests").join(self.installed_name)
     }
 
+    /// Whether `text` is a version of this manifest that some release has shipped, and so has not been edited.
     fn was_shipped(&self, text: &[u8]) -> bool {
-        self.versions.contains(&Digest::of(text).to_string().as_str())
+        self.shipped_digests.contains(&Digest::of(text).to_string().as_str())
     }
 
     /// Copies the manifest into k3s's `server/manifests`, unless the operator has edited the copy that is there.
-    pub(super) fn install(&self, found: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
-        let path = self.installed_path(found);
-        let source = Path::new(SHARE_DIR).join(self.source);
+    pub(super) fn install(&self, installation: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
+        let path = self.installed_path(installation);
+        let source = Path::new(SHARE_DIR).join(self.source_name);
         let new = files::read_regular(&source, files::SMALL_FILE)
             .map_err(|error| Failure::new(format!("cannot read {}: {error}", source.display())))?;
         let old = files::read_regular(&path, files::SMALL_FILE).ok();
@@ -102,8 +103,13 @@ mod tests {
     #[test]
     fn the_next_release_will_recognise_todays_manifests() {
         for manifest in [PROBES, PODS] {
-            let text = std::fs::read(testkit::repository().join("deploy/k3s").join(manifest.source)).unwrap();
-            assert!(manifest.was_shipped(&text), "add {} to the versions of {}", Digest::of(&text), manifest.source);
+            let text = std::fs::read(testkit::repository().join("deploy/k3s").join(manifest.source_name)).unwrap();
+            assert!(
+                manifest.was_shipped(&text),
+                "add {} to the versions of {}",
+                Digest::of(&text),
+                manifest.source_name
+            );
         }
     }
 }

@@ -25,7 +25,8 @@ struct Outputs {
 fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let roster = roster();
     let policy = Policy { mode, ..policy() };
-    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let background =
+        ViewContext { roster: &roster, policy: &policy, is_isolated: true, has_disk_trouble: false, now: now() };
     let shown = inspect::quorum_view(view, background, Some(&view.subjects[1].subject), |_| None);
     let overview = NodeOverview { view: shown.clone(), ..NodeOverview::default() };
     let json = to_json(&overview).unwrap();

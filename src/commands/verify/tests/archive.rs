@@ -204,7 +204,7 @@ fn a_duplicate_repair_attempt_is_detected_at_any_window_position() {
     for window in 2..7 {
         let mut bench = Bench::new();
         bench.receipt(intent(&bench.roster, bench.journal.head(), 2, &["otto", "vera"]));
-        let mut sequence = sequence::SlidingSequence::with_window(window);
+        let mut sequence = sequence::RecentReceiptChecker::with_window(window);
         let mut receipts =
             bench.receipts.iter().map(|(_, sealed)| check_receipt(sealed, &bench.roster, &Proto).unwrap());
         let result = receipts.try_for_each(|receipt| sequence.check_next(&receipt));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::protocol::runbook_node::{Move, Node, Setup};
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
+use zeta_bft_core::protocol::forecast::{RestartForecast, TrialRestart};
 use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
@@ -66,7 +66,7 @@ impl Run {
     fn page(&self) -> String {
         let Node { warden, roster, setup, now, .. } = &self.node;
         let restart = Some(TrialRestart::At { at_ns: now.as_nanos(), is_known_fix: true });
-        let forecasts = BTreeMap::from([(self.name.clone(), Forecast { restart, failing_since_ns: None })]);
+        let forecasts = BTreeMap::from([(self.name.clone(), RestartForecast { restart, failing_since_ns: None })]);
 
         let node = page::Node { roster, policy: &setup.policy, unix_ms: 0 };
         node.page(&warden.0.view(*now), warden.0.facts_with_forecasts(&forecasts), &self.name).expect("k3s is down")

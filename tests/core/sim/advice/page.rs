@@ -28,14 +28,14 @@ impl Node<'_> {
     pub fn page(&self, view: &WardenView, facts: WardenFacts, subject: &SubjectName) -> Option<String> {
         let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
         let tracker = ProblemTracker::new(LocalSetup::default(), Timestamp::ZERO);
-        tracker.set_surveyed(Vec::new());
+        tracker.set_surveyed_problems(Vec::new());
         tracker.set_facts(facts.clone());
 
         let at = ViewContext {
             roster: self.roster,
             policy: self.policy,
-            isolation: true,
-            disk_trouble: false,
+            is_isolated: true,
+            has_disk_trouble: false,
             now: facts.at,
         };
         let overview = tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms);
@@ -43,11 +43,11 @@ impl Node<'_> {
         let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(PageCause::StillDown.as_str()) };
         let page = DuePage {
             topic,
-            why: PageTrigger::First,
+            trigger: PageTrigger::First,
             severity: PageSeverity::Critical,
             since_ms,
             is_only_noticed: false,
-            earlier: None,
+            earlier_spells: None,
             needs_person: false,
         };
         Some(PageText::from_due_page(&page, &overview, &facts, self.unix_ms).to_string())

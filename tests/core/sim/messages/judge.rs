@@ -97,8 +97,8 @@ impl Judge {
         for notice in notices {
             match notice {
                 Notice::Page(page) if is_own(&page.topic) => {
-                    self.note(&format!("PAGE {} {:?}", page.topic.cause, page.why));
-                    results.push(("M4", self.paged(page.why, page.needs_person)));
+                    self.note(&format!("PAGE {} {:?}", page.topic.cause, page.trigger));
+                    results.push(("M4", self.paged(page.trigger, page.needs_person)));
                 }
                 Notice::Resolved { topics, .. } if topics.iter().any(is_own) => results.push(("M2", self.resolved())),
                 _ => {}

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_paging::courier::PageRoutes;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_paging::pager::{DeliveryQueue, Dispatcher, SentAlerts, Spool};
+use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool};
 use zeta_bft_paging::send::{self, PageOrigin};
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
@@ -49,7 +49,7 @@ impl Phones {
         let all = DESTINATIONS.to_vec();
         Self {
             second: 0,
-            routes: PageRoutes { resolving: all.clone(), all, severities: true, ..PageRoutes::default() },
+            routes: PageRoutes { resolving: all.clone(), all, has_severities: true, ..PageRoutes::default() },
             sent: SentAlerts::default(),
             queue: DeliveryQueue::default(),
             down_until: BTreeMap::new(),
@@ -72,7 +72,7 @@ impl Phones {
     }
 
     pub fn is_drained(&self) -> bool {
-        self.queue.next_attempt().is_none()
+        self.queue.next_attempt_time().is_none()
     }
 
     pub fn threads(&self, subject: &str) -> [(Destination, Option<&Thread>); 3] {
@@ -83,7 +83,7 @@ impl Phones {
         self.second += 1;
         let now = self.now();
 
-        let mut dispatch = Dispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue };
+        let mut dispatch = NoticeDispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue };
         for notice in notices {
             match notice {
                 alerter::Notice::Page(page) => dispatch.queue_page(page, text(page)),

@@ -61,7 +61,7 @@ fn a_different_fault_just_after_a_runbook_has_helped_is_paged_and_undoes_nothing
     setup.fault = Some(FaultClass::Crash);
     setup.runbooks[0].1 = Inapplicable;
     node.expect(&[Break, Run(30)], &[]).page("ladder_spent");
-    assert_eq!(node.warden.0.runbook_status().transactions, []);
+    assert_eq!(node.warden.0.runbook_overview().transactions, []);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn only_matching_answers_of_two_vendors_start_a_runbook() {
 fn the_subjects_own_vendor_is_not_asked_and_its_answer_does_not_count() {
     let mut setup = Setup { answers: [Some("r0"), Some("r0"), None], ..Setup::new(ChosenBy::Models, &[Fixes]) };
     setup.policy.subjects.get_mut(&subject("tunnel")).unwrap().vendor = Some(vendor(PERSONAS[0].1));
-    let asked = Node::new(setup).expect(&[Break, Run(60)], &[]).warden.0.runbook_status().calls.remove(0).asked;
+    let asked = Node::new(setup).expect(&[Break, Run(60)], &[]).warden.0.runbook_overview().calls.remove(0).asked;
     assert!(asked.len() == 2 && !asked.contains(&PERSONAS[0].0.to_owned()), "{asked:?}");
 }
 
@@ -170,9 +170,9 @@ fn a_runbook_on_a_running_k3s_needs_a_fleet_slot_and_keeps_it_for_the_undo() {
     let gate = node.expect(&[Break, Run(40)], &[]).gate(None);
     assert!(gate.wants_slot && node.page("fleet_wait").contains("next: Slot"));
     node.gate(Some(SlotGrant { episode: gate.episode, until: node.now + GRANT_LIFE }));
-    assert!(node.expect(&[Run(2), KillWarden], &["run r0"]).gate(None).acting);
+    assert!(node.expect(&[Run(2), KillWarden], &["run r0"]).gate(None).is_repairing);
     let gate = node.expect(&[Run(20)], &["undo r0"]).gate(None);
-    assert!(!gate.acting && !gate.wants_slot && gate.last_restart > 0);
+    assert!(!gate.is_repairing && !gate.wants_slot && gate.last_restart > 0);
 }
 
 #[test]

@@ -10,7 +10,9 @@ use testkit::protocol::signatures::Scheme;
 use testkit::rng::Rng;
 use zeta_bft_core::protocol::episode::{CertifiedFault, EpisodeState};
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::kernel::{Kernel, ModelChoice, ProposalDenial, RunbookProposal, StepKind, VOTABLE};
+use zeta_bft_core::protocol::kernel::{
+    Kernel, ModelChoice, ProposalDenial, RunbookProposal, StepKind, VOTABLE_CLASSES,
+};
 use zeta_bft_core::protocol::runbook::entry::{RunbookEvent, TransactionPhase};
 use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Rung, SubjectName, Timestamp};
@@ -57,7 +59,7 @@ impl Proposer {
                 self.meddle(kernel, name);
             }
             let subject = &kernel.subjects()[name];
-            let voted = VOTABLE.into_iter().find(|class| !kernel.tally(subject, *class).votes.is_empty());
+            let voted = VOTABLE_CLASSES.into_iter().find(|class| !kernel.tally_votes(subject, *class).votes.is_empty());
             if let Some(class) = voted.filter(|_| self.rng.chance(50)) {
                 self.propose_step(kernel, name, class);
             }
@@ -68,7 +70,7 @@ impl Proposer {
             }
         }
 
-        if !kernel.runbooks().list.is_empty() {
+        if !kernel.runbooks().configured.is_empty() {
             self.propose_runbook(kernel);
         }
     }
@@ -95,9 +97,9 @@ impl Proposer {
         };
 
         // The checker learns of a retry from these two changes of state.
-        kernel.enter_state(name, EpisodeState::Held(HeldBy::Ladder), StateReason::Accused);
+        kernel.propose_state(name, EpisodeState::Held(HeldBy::Ladder), StateReason::Accused);
         if self.rng.chance(95) {
-            kernel.enter_state(name, EpisodeState::Certified(certified), why);
+            kernel.propose_state(name, EpisodeState::Certified(certified), why);
         }
 
         let answer = kernel.authorise_step(name, kind);
@@ -106,7 +108,7 @@ impl Proposer {
             self.count("would act", kernel.record_would_act(name));
         }
         if answer == Err(ProposalDenial::NotApproved) {
-            kernel.enter_state(name, EpisodeState::AwaitingApproval { class, until: deadline }, StateReason::Accused);
+            kernel.propose_state(name, EpisodeState::AwaitingApproval { class, until: deadline }, StateReason::Accused);
         }
     }
 
@@ -114,7 +116,7 @@ impl Proposer {
         let subject = &kernel.subjects()[name];
         let step = Rung(self.rng.below(subject.policy.ladder.len() as u64 + 1) as u32);
         let class = *self.rng.pick(FaultClass::ALL);
-        let attempt = subject.attempt();
+        let attempt = subject.current_attempt();
         let incarnation = subject.episode.incarnation;
         let until = kernel.now();
 
@@ -125,32 +127,32 @@ impl Proposer {
             3 => kernel.go_to_step(name, step),
             4 => kernel.restart_ladder(name),
             5 => kernel.mark_steps_untried(name, &[step]),
-            6 => kernel.pass_page_step(name),
-            7 => kernel.forget_verdicts(name),
-            8 => kernel.request_reread(name),
+            6 => kernel.mark_page_step_tried(name),
+            7 => kernel.forget_verdicts_if_unpublished(name),
+            8 => kernel.request_unit_reread(name),
             9 => _ = kernel.start_round_after_step(name),
             10 => _ = kernel.end_step_if_complete(name),
             11 => _ = kernel.handle_overdue_step(name),
             12 => self.propose_step(kernel, name, class),
             13 => {
-                kernel.enter_state(
+                kernel.propose_state(
                     name,
                     EpisodeState::Unconfirmed { attempt, class, until, incarnation },
                     StateReason::Accused,
                 );
-                kernel.record_unconfirmed(name);
+                kernel.record_unconfirmed_outcome(name);
             }
             _ => {
                 // Another subject's state may be one of a step that is under way.
                 let states = Vec::from_iter(kernel.subjects().values().map(|other| other.state.clone()));
-                kernel.enter_state(name, self.rng.pick(&states).clone(), StateReason::Accused);
+                kernel.propose_state(name, self.rng.pick(&states).clone(), StateReason::Accused);
             }
         }
     }
 
     fn propose_runbook<P>(&mut self, kernel: &mut Kernel<Scheme, P>) {
-        let index = self.rng.index(kernel.runbooks().list.len());
-        let runbook = kernel.runbooks().list[index].clone();
+        let index = self.rng.index(kernel.runbooks().configured.len());
+        let runbook = kernel.runbooks().configured[index].clone();
         let name = Some(runbook.name.as_str());
         let class = *self.rng.pick(FaultClass::ALL);
         let personas = kernel.agents().keys().map(ToString::to_string).collect();
@@ -160,7 +162,7 @@ impl Proposer {
         self.count("runbook", kernel.authorise_runbook(&proposal, Vec::new()));
         match self.rng.below(24) {
             0..=3 => self.count("undo", kernel.authorise_undo(index, class)),
-            4..=7 => self.count("order", kernel.authorise_order(class, Vec::new())),
+            4..=7 => self.count("order", kernel.authorise_runbook_order(class, Vec::new())),
             8 => self.count("would run", kernel.record_would_run(&proposal)),
             9..=11 => {
                 let phases = [
@@ -170,18 +172,18 @@ impl Proposer {
                     TransactionPhase::Undoing,
                     TransactionPhase::UndoLost,
                 ];
-                kernel.record_judgement(&runbook.name, *self.rng.pick(&phases), None);
+                kernel.record_runbook_judgement(&runbook.name, *self.rng.pick(&phases), None);
             }
             // The judge learns from the event that the transaction has ended.
             12 if kernel.journal().is_usable() && kernel.close_runbook(&runbook.name).is_some() => {
                 kernel.record_runbook_event(&runbook.subject, name, RunbookEvent::Left, ActionOutcome::Unconfirmed, "");
             }
-            13 => _ = kernel.permit_command(),
+            13 => _ = kernel.permit_or_abort_command(),
             14 => _ = kernel.end_command_if_overdue(),
-            15 => kernel.marks_mut().clear(),
+            15 => kernel.runbook_marks_mut().clear(),
             16 => kernel.healthy_before_mut(&runbook.name).into_iter().for_each(Vec::clear),
             17 => kernel.save_runbooks(),
-            18 if self.rng.chance(20) => kernel.renew_ballots(&runbook.subject),
+            18 if self.rng.chance(20) => kernel.reset_ballot_box(&runbook.subject),
             20 => kernel.refund_ladder(&runbook.subject),
             19 if self.rng.chance(20) => kernel.drop_runbook_order(),
             _ => {}

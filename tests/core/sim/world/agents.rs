@@ -178,13 +178,13 @@ impl World {
             }
             AgentEffect::ToWarden(envelope) => {
                 self.mix_envelope(&envelope);
-                self.send_to_warden(index, || WardenInput::Submitted(envelope.clone()));
+                self.send_to_warden(index, || WardenInput::StatementSubmitted(envelope.clone()));
             }
             AgentEffect::ProofToWarden(proof) => {
                 self.send_to_warden(index, || WardenInput::ProofSubmitted(proof.clone()));
             }
             AgentEffect::ReceiptToWarden(envelope) => {
-                self.send_to_warden(index, || WardenInput::ReceiptShown(envelope.clone()));
+                self.send_to_warden(index, || WardenInput::SavedReceiptSubmitted(envelope.clone()));
             }
             AgentEffect::Broadcast(envelope) => {
                 self.mix_envelope(&envelope);
@@ -373,13 +373,13 @@ impl World {
         match lie {
             Lie::ToWarden(envelope) => {
                 self.mix_envelope(envelope);
-                self.send_to_warden(index, || WardenInput::Submitted(envelope.clone()));
+                self.send_to_warden(index, || WardenInput::StatementSubmitted(envelope.clone()));
             }
             Lie::ProofToWarden(proof) => {
                 self.send_to_warden(index, || WardenInput::ProofSubmitted(proof.clone()));
             }
             Lie::ReceiptToWarden(envelope) => {
-                self.send_to_warden(index, || WardenInput::ReceiptShown(envelope.clone()));
+                self.send_to_warden(index, || WardenInput::SavedReceiptSubmitted(envelope.clone()));
             }
             Lie::ToPeer(peer, envelope) if *peer != index => {
                 self.mix_envelope(envelope);

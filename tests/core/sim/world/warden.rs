@@ -75,7 +75,11 @@ impl World {
             WardenOptions { stored_retries: self.journal.stored_retries(&self.codec), ..WardenOptions::default() };
         if self.plan.default_limits {
             let all = || self.policy.subjects.keys().cloned().collect();
-            options.default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+            options.default_limits = DefaultLimits {
+                subjects_with_default_budget: all(),
+                subjects_with_default_per_day: all(),
+                is_node_limit_default: true,
+            };
         }
 
         let config = WardenConfig {
@@ -159,7 +163,7 @@ impl World {
         }
 
         match &input {
-            WardenInput::Submitted(envelope) => self.checker.statement_arrives(envelope),
+            WardenInput::StatementSubmitted(envelope) => self.checker.statement_arrives(envelope),
             WardenInput::UnitChanged { subject, state } => self.checker.told(subject, *state, now),
             WardenInput::Resumed => self.checker.resumed(now),
             WardenInput::SystemStopping(stopping) => self.checker.stopping = *stopping,
@@ -313,7 +317,7 @@ impl World {
                     self.send_to_agent(End::Warden, index, || AgentInput::FromWarden(episode.clone()));
                 }
             }
-            WardenEffect::PublishReceipt(envelope) | WardenEffect::Show(envelope) => {
+            WardenEffect::PublishReceipt(envelope) | WardenEffect::ForwardStatement(envelope) => {
                 for index in 0..self.plan.personas {
                     self.send_to_agent(End::Warden, index, || AgentInput::FromWarden(envelope.clone()));
                 }
@@ -384,7 +388,7 @@ impl World {
         }
 
         let breath = unit.breath;
-        self.step_warden(None, WardenInput::ChallengeLeft { pid, nonce });
+        self.step_warden(None, WardenInput::ChallengeSent { pid, nonce });
         if breath == Responsiveness::Well {
             let answers = self.now + nanos(self.rng.between(Duration::from_micros(100), Duration::from_millis(60)));
             self.systemd.unit_mut(&subject).answer_due = answers;

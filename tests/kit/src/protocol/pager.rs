@@ -166,7 +166,7 @@ impl Pager {
             let fault = |sent: &Sent| sent.subject.as_ref()?.fault;
             new.is_other_fault = fault(&last).zip(fault(&new)).is_some_and(|(old, new)| old.differs_from(new));
             new.calm = last.calm;
-            new.reminders = if new.page.why == PageTrigger::Repeat { last.reminders + 1 } else { 0 };
+            new.reminders = if new.page.trigger == PageTrigger::Repeat { last.reminders + 1 } else { 0 };
         }
 
         self.open.retain(|sent| sent.page.topic != new.page.topic);
@@ -198,7 +198,8 @@ impl Pager {
         }
 
         let was_down = |sent: &&Sent| sent.subject.as_ref().is_some_and(|it| it.health == SubjectHealth::Down);
-        let may_outlast = |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next != facts::NextAction::Nothing;
+        let may_outlast =
+            |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next_action != facts::NextAction::Nothing;
         match self
             .open(&subject.name)
             .filter(was_down)
@@ -214,7 +215,7 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
     // The next warden dates the last page by the wall clock, which the simulation may set.
     let is_due = new.elapsed - last.elapsed >= interval
         || (new.instance != last.instance && Duration::from_millis(new.at_ms.saturating_sub(last.at_ms)) >= interval);
-    if new.page.why == PageTrigger::Repeat && !is_due {
+    if new.page.trigger == PageTrigger::Repeat && !is_due {
         return Err(format!("P1: {:?} repeats {:?} within {interval:?}", new.page, last.page));
     }
 
@@ -225,11 +226,12 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
 
     let is_same_warden = new.instance == last.instance;
     let may_have_recovered =
-        !is_same_warden || now.recoveries != before.recoveries || before.health != SubjectHealth::Down;
+        !is_same_warden || now.recovery_count != before.recovery_count || before.health != SubjectHealth::Down;
     let is_other_fault = now.fault != before.fault || (before.health != SubjectHealth::Down && now.outage.is_some());
-    let is_asked_for_more = new.page.needs_person && (!last.page.needs_person || now.orders != before.orders);
-    let is_halted = matches!(now.next, facts::NextAction::Paused { .. } | facts::NextAction::NoRepair(_));
-    let is_asked_for_more = is_asked_for_more || (before.next.is_repair() && is_halted);
+    let is_asked_for_more =
+        new.page.needs_person && (!last.page.needs_person || now.operator_order_count != before.operator_order_count);
+    let is_halted = matches!(now.next_action, facts::NextAction::Paused { .. } | facts::NextAction::NoRepair(_));
+    let is_asked_for_more = is_asked_for_more || (before.next_action.is_repairing() && is_halted);
     if !(is_due || is_worse || is_other_fault || is_asked_for_more || REQUESTS.contains(&new.cause)) {
         return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));
     }

@@ -98,7 +98,11 @@ impl Setup {
         let runbooks = (0..).map(runbook).zip(effects.iter().copied()).collect();
 
         let all = || policy.subjects.keys().cloned().collect();
-        let default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+        let default_limits = DefaultLimits {
+            subjects_with_default_budget: all(),
+            subjects_with_default_per_day: all(),
+            is_node_limit_default: true,
+        };
         Self {
             policy,
             runbooks,
@@ -489,7 +493,7 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
         default_limits: setup.default_limits.clone(),
         stored_retries: zeta_bft_journal::stored_retries(&records, &CODEC),
         runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
-        quote: Some(str::to_owned),
+        quote_untrusted: Some(str::to_owned),
         fleet: setup.in_fleet.then(FleetOptions::default),
     };
     WardenConfig { key: key("warden"), roster: roster.clone(), policy, boot, codec: CODEC, entropy, recovered, options }

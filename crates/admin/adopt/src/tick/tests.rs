@@ -8,10 +8,10 @@ const SECRET: &str = "hunter2";
 
 fn environment() -> ServiceEnvironment {
     let values = [("HOME", "/home/zeta"), ("TICK", "90"), ("MODEL", SECRET)];
-    ServiceEnvironment { values: values.map(|(name, value)| (name.into(), value.into())).into(), complete: true }
+    ServiceEnvironment { values: values.map(|(name, value)| (name.into(), value.into())).into(), is_complete: true }
 }
 
-fn of_argv(argv: &[&str]) -> Result<AdoptedTick, Refusal> {
+fn of_argv(argv: &[&str]) -> Result<AdoptedTick, AdoptionRefusal> {
     let argv: Vec<_> = argv.iter().map(ToString::to_string).collect();
     AdoptedTick::from_loop(
         &ShellScript::from_exec_start(&argv, rustix::process::geteuid().as_raw())?,
@@ -20,11 +20,11 @@ fn of_argv(argv: &[&str]) -> Result<AdoptedTick, Refusal> {
     )
 }
 
-fn inline(text: &str) -> Result<AdoptedTick, Refusal> {
+fn inline(text: &str) -> Result<AdoptedTick, AdoptionRefusal> {
     of_argv(&["/bin/bash", "-c", text])
 }
 
-fn looping(body: &str) -> Result<AdoptedTick, Refusal> {
+fn looping(body: &str) -> Result<AdoptedTick, AdoptionRefusal> {
     inline(&format!("while true; do {body}; sleep 60; done"))
 }
 
@@ -50,7 +50,7 @@ fn common_spellings_of_a_loop_give_the_same_command_and_interval() {
         "while true; do ~/.bun/bin/claude --print '<<go>>'; rc=$?; [ $rc = 0 ] || logger failed; sleep 60; done",
     ] {
         let tick = inline(text).unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
-        assert_eq!(tick.run, command(&["/home/zeta/.bun/bin/claude", "--print", "<<go>>"]), "{text}");
+        assert_eq!(tick.program, command(&["/home/zeta/.bun/bin/claude", "--print", "<<go>>"]), "{text}");
         assert_eq!((tick.interval, tick.harness), (Some(Duration::from_secs(60)), Some(Harness::Claude)), "{text}");
         assert_eq!(tick.notes, [""; 0], "{text}");
     }
@@ -60,8 +60,11 @@ fn common_spellings_of_a_loop_give_the_same_command_and_interval() {
 fn converting_a_shell_loop_extracts_directory_timeout_and_interval_and_notes_dropped_logging() {
     let tick =
         inline("cd ~/Zeta && while true; do timeout 10m codex exec go 2>&1 | tee -a log; sleep $TICK; done").unwrap();
-    assert_eq!((&tick.run, tick.directory.as_deref()), (&command(&["codex", "exec", "go"]), Some("/home/zeta/Zeta")));
-    assert_eq!((tick.limit, tick.interval), (Some(Duration::from_secs(600)), Some(Duration::from_secs(90))));
+    assert_eq!(
+        (&tick.program, tick.directory.as_deref()),
+        (&command(&["codex", "exec", "go"]), Some("/home/zeta/Zeta"))
+    );
+    assert_eq!((tick.time_limit, tick.interval), (Some(Duration::from_secs(600)), Some(Duration::from_secs(90))));
     assert_eq!(tick.notes, ["output goes to the journal; the redirection or pipe on line 1 is dropped"]);
 }
 
@@ -77,7 +80,7 @@ fn a_script_file_is_read_with_its_arguments_however_it_is_started() {
         &["/usr/bin/env", "bash", "-c", &through_shell],
     ] {
         let tick = of_argv(argv).unwrap();
-        assert_eq!((tick.run, tick.interval), (command(&["gemini", "-p", "a b"]), Some(Duration::from_secs(5))));
+        assert_eq!((tick.program, tick.interval), (command(&["gemini", "-p", "a b"]), Some(Duration::from_secs(5))));
     }
 }
 
@@ -91,7 +94,7 @@ fn a_tick_script_runs_the_cli_as_the_loop_did_and_returns_its_status() {
         "cd {home}\nexport A='a  b'\nif [ -f env ]; then set -a; . ./env; set +a; fi\nwhile true; do\n echo tick\n \
          echo in | C=c sh {cli} \"$(echo \"x)\" y)\" >>log 2>&1 || true\n sleep 1\ndone"
     );
-    let TickProgram::Script { shell, text } = inline(&text).unwrap().run else { panic!("it needs a shell") };
+    let TickProgram::Script { shell, text } = inline(&text).unwrap().program else { panic!("it needs a shell") };
     let ran = std::process::Command::new(&shell[0]).args(["-c", &text]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&ran.stdout), format!("{home}|a  b|sourced|c|1|x) y|in\n"), "{text}");
     assert_eq!(ran.status.code(), Some(7));
@@ -115,11 +118,11 @@ fn secrets_appear_neither_in_the_command_nor_in_the_output() {
         "claude --proxy https://me:hunter2@proxy",
     ];
     for tick in ticks.map(looping).into_iter().chain([of_argv(&[&private])]).map(Result::unwrap) {
-        assert!(matches!(tick.run, TickProgram::Script { .. }), "{tick:?}");
-        assert!(tick.shown.contains("claude") && !tick.shown.contains(SECRET), "{tick:?}");
+        assert!(matches!(tick.program, TickProgram::Script { .. }), "{tick:?}");
+        assert!(tick.printable_command.contains("claude") && !tick.printable_command.contains(SECRET), "{tick:?}");
     }
     let harmless = looping("claude --model claude-sonnet-4-5-20250929 --permission-mode bypassPermissions").unwrap();
-    assert!(matches!(harmless.run, TickProgram::Command(_)), "{harmless:?}");
+    assert!(matches!(harmless.program, TickProgram::Command(_)), "{harmless:?}");
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn loops_whose_behaviour_would_change_are_refused_with_the_reason() {
         (of_argv(&["/bin/true"]), "/bin/true is not a sh or bash script"),
         (of_argv(&["/nonexistent/loop"]), "cannot read /nonexistent/loop"),
     ] {
-        let Refusal(said) = tick.expect_err(reason);
+        let AdoptionRefusal(said) = tick.expect_err(reason);
         assert!(said.contains(reason), "{said}");
     }
 }

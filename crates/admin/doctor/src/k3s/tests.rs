@@ -45,7 +45,8 @@ fn checked(tree: &Tree, config: &K3sConfig, unit: &str) -> ReportSection {
     let said = units::parse_properties(unit);
     let agents = [AgentUnit { unit: UNIT, account: accounts.user("zeta-bft-otto"), said: said.get(UNIT) }];
     let node = tree.node();
-    let facts = K3sCheckInputs { node: &node, cast: &cast, accounts: &accounts, agents: &agents, now: NOW };
+    let facts =
+        K3sCheckInputs { file_system: &node, daemon_users: &cast, accounts: &accounts, agents: &agents, now: NOW };
     let configured = [(SubjectName::new("k3s").unwrap(), config.clone())].into();
     let section = check(&facts, &configured);
     assert!(section.findings.iter().all(|finding| finding.level == FindingLevel::Skipped || finding.fix.is_some()));
@@ -207,7 +208,7 @@ fn a_worker_whose_agents_cannot_reach_its_servers_gets_the_command_that_allows_t
 proptest! {
     #[test]
     fn the_pem_and_address_parsers_never_panic(text in any::<String>(), list in "[0-9a-f:./ ]{0,40}") {
-        let _ = (certificate_bodies(&text), matches_key(&text, &text));
+        let _ = (certificate_bodies(&text), certificate_matches_key(&text, &text));
         for prefix in IpPrefix::parse_list(&list) {
             let _ = prefix.contains(IpAddr::from([10, 0, 0, 1])) || prefix.contains(IpAddr::from([0u16; 8]));
         }

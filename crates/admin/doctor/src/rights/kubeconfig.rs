@@ -13,27 +13,33 @@ use zeta_bft_host::users::PasswdEntry;
 const ADMIN_GROUP: &[u8] = b"system:masters";
 
 /// The user's `~/.kube/config`, which kubectl reads if `KUBECONFIG` is not set.
-pub(super) fn default_path(node: &FileSystemView, account: &Account) -> Option<PathBuf> {
-    let home = if node.is_this() {
+pub(super) fn default_path(file_system: &FileSystemView, account: &Account) -> Option<PathBuf> {
+    let home = if file_system.is_this() {
         PasswdEntry::for_uid(account.uid)?.home
     } else {
-        let passwd = node.read("/etc/passwd").ok()?;
+        let passwd = file_system.read("/etc/passwd").ok()?;
         passwd.lines().find(|line| line.split(':').next() == Some(account.name.as_str()))?.split(':').nth(5)?.into()
     };
     Some(home.join(".kube/config"))
 }
 
 /// Reports a kubeconfig that the user can read and that embeds an administrator's certificate.
-pub fn check(node: &FileSystemView, account: &Account, accounts: &Accounts, path: &Path, section: &mut ReportSection) {
+pub fn check(
+    file_system: &FileSystemView,
+    account: &Account,
+    accounts: &Accounts,
+    path: &Path,
+    section: &mut ReportSection,
+) {
     // Skip k3s's original kubeconfig and links to it, because `check_users` reports that file separately.
-    let resolved = |path: &Path| node.look(path).ok().map(|file| file.path);
+    let resolved = |path: &Path| file_system.look(path).ok().map(|file| file.path);
     if resolved(path).is_some_and(|file| Some(file) == resolved(Path::new(super::KUBECONFIG))) {
         return;
     }
 
     let place = path.display().to_string();
-    let gives_admin_rights = match may_read(node, accounts, account, path) {
-        Ok(true) => node.read(path).map(|text| has_admin_certificate(&text)),
+    let gives_admin_rights = match may_read(file_system, accounts, account, path) {
+        Ok(true) => file_system.read(path).map(|text| has_admin_certificate(&text)),
         denied_or_unknown => denied_or_unknown,
     };
     match gives_admin_rights {

@@ -10,9 +10,9 @@ const NIX_CONF: &str = "/etc/nix/nix.conf";
 const MAX_FILES: usize = 32;
 
 /// Reports the account if it is one of the Nix daemon's `trusted-users`.
-pub(super) fn check(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+pub(super) fn check(file_system: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     let mut config = NixConfig::default();
-    if let Err(why) = config.read(node, Path::new(NIX_CONF)) {
+    if let Err(why) = config.read(file_system, Path::new(NIX_CONF)) {
         section.skipped("nix-trusted-user", NIX_CONF, why);
     }
 
@@ -38,14 +38,15 @@ struct NixConfig {
 }
 
 impl NixConfig {
-    /// Reads a file in the format of nix.conf(5) into `self`. A missing file counts as empty.
-    fn read(&mut self, node: &FileSystemView, path: &Path) -> Result<(), String> {
+    /// Collects the trusted users from a nix.conf(5) file and the files that it includes. A missing file counts as
+    /// empty. After an error in an included file, reads on and returns the first error.
+    fn read(&mut self, file_system: &FileSystemView, path: &Path) -> Result<(), String> {
         self.files_read += 1;
         if self.files_read > MAX_FILES {
             return Err(format!("includes more than {MAX_FILES} files"));
         }
 
-        let text = match node.read(path) {
+        let text = match file_system.read(path) {
             Ok(text) => text,
             Err(FileReadError::Absent) => return Ok(()),
             Err(error) => return Err(format!("{}: {error}", path.display())),
@@ -55,7 +56,9 @@ impl NixConfig {
         for line in text.lines() {
             let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
             match words[..] {
-                ["include" | "!include", file] => result = result.and(self.read(node, &path.with_file_name(file))),
+                ["include" | "!include", file] => {
+                    result = result.and(self.read(file_system, &path.with_file_name(file)))
+                }
                 [key @ ("trusted-users" | "extra-trusted-users"), "=", ref names @ ..] => {
                     if key == "trusted-users" {
                         self.trusted_users.clear();

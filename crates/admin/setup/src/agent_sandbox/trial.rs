@@ -30,11 +30,11 @@ const DAEMON_SETTING_PREFIXES: [&str; 16] = [
 ];
 
 /// Runs `probe` in the sandbox that the agents have once `settings` are applied. The inner error is the probe's own.
-pub fn run_probe(settings: &Settings, probe: &Probe) -> Result<Result<(), String>, Failure> {
+pub fn run_probe_in_sandbox(settings: &Settings, probe: &Probe) -> Result<Result<(), String>, Failure> {
     let persona = settings.personas.keys().next().expect("a valid configuration has personas");
     let unit = &settings.policy.subjects[&SubjectName::agent(persona)].unit;
     let mut text = systemctl::run(&["cat", unit])?;
-    text.extend(super::exec_paths(settings).map(|paths| format!("\n[Service]\nExecPaths={paths}\n")));
+    text.extend(super::extra_exec_paths(settings).map(|paths| format!("\n[Service]\nExecPaths={paths}\n")));
 
     let unit_settings = service_settings(&text, persona.as_str());
     let start =
@@ -84,6 +84,7 @@ fn service_settings(text: &str, instance: &str) -> Vec<String> {
         } else if let Some((name, value)) = line.split_once('=')
             && section == "[Service]"
         {
+            // Expand the specifier `%i` to the instance's name, and `%%` to a literal `%`.
             let parts: Vec<_> = value.trim().split("%%").map(|part| part.replace("%i", instance)).collect();
             settings.push(format!("{}={}", name.trim(), parts.join("%")));
         }

@@ -9,7 +9,7 @@ use zeta_bft_root::step;
 pub(crate) struct StartedCommand {
     pub(super) supervisor: UnitSupervisor,
     pub(super) pid: u32,
-    pub(super) end: oneshot::Receiver<WaitStatus>,
+    pub(super) exit_receiver: oneshot::Receiver<WaitStatus>,
 }
 
 pub(crate) enum CommandOutcome {
@@ -27,7 +27,7 @@ impl StartedCommand {
     /// Waits for the command to exit, and kills its process group if that takes longer than `limit`. The next
     /// [`UnitSupervisor::kill_orphans`] kills its other descendants.
     pub(crate) async fn wait(self, limit: Duration) -> CommandOutcome {
-        match tokio::time::timeout(limit, self.end).await {
+        match tokio::time::timeout(limit, self.exit_receiver).await {
             Ok(Ok(status)) if status.exit_status() == Some(0) => CommandOutcome::Succeeded,
             Ok(Ok(status)) => {
                 CommandOutcome::Failed { how: step::describe_exit(status.exit_status(), status.terminating_signal()) }

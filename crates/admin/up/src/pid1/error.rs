@@ -1,6 +1,6 @@
 //! Errors of the service manager that `zeta-bft up` runs in place of systemd.
 
-use super::{STOP_LIMIT, SWEEP_LIMIT, UnitName};
+use super::{ORPHAN_KILL_TIMEOUT, STOP_LIMIT, UnitName};
 use zeta_bft_core::protocol::types::Incarnation;
 
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +16,7 @@ pub enum SupervisorError {
     Stopping,
     #[error("process {pid} of `{unit}` still exists {seconds} s after SIGKILL", seconds = STOP_LIMIT.as_secs())]
     WillNotDie { unit: UnitName, pid: u32 },
-    #[error("{left} processes of exited units still exist after {seconds} s, including pid {example}", seconds = SWEEP_LIMIT.as_secs())]
+    #[error("{left} processes of exited units still exist after {seconds} s, including pid {example}", seconds = ORPHAN_KILL_TIMEOUT.as_secs())]
     StraysRemain {
         left: usize,
         /// The pid of one surviving process.

@@ -23,36 +23,41 @@ const APPROVAL_WAIT: Duration = Duration::from_secs(45);
 /// Finds all conditions other than subjects' outages. If two have the same topic, the caller uses the first.
 pub(in super::super) fn node_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
-    let mut all = warden_conditions(context);
-    all.extend(context.subjects().filter_map(|subject| stop_condition(context, subject)));
-    all.extend(
+    let mut conditions = warden_conditions(context);
+    conditions.extend(context.enabled_subjects().filter_map(|subject| still_stopped_condition(context, subject)));
+    conditions.extend(
         warden
             .dissents
             .iter()
             .map(|(persona, _)| condition_about_subject(context, PageCause::Dissent, &SubjectName::agent(persona))),
     );
-    all.extend(warden.fleet.iter().flat_map(|fleet| fleet_conditions(context, fleet)));
-    all.extend(context.facts.node.listed.iter().map(|listed| listed_condition(context, listed)));
-    all
+    conditions.extend(warden.fleet.iter().flat_map(|fleet| fleet_conditions(context, fleet)));
+    conditions.extend(context.facts.node.listed_problems.iter().map(|listed| listed_condition(context, listed)));
+    conditions
 }
 
+/// A condition about the whole node, with the paging rule for `cause`.
 fn node_condition(context: StepContext<'_>, cause: PageCause) -> Condition {
     Condition::new(Topic::for_node(cause.as_str()), RuleSelector::new(cause, false).rule(context.settings))
 }
 
+/// A condition about `subject`, with the paging rule for `cause`. It sends no page while the subject is on hold.
 fn condition_about_subject(context: StepContext<'_>, cause: PageCause, subject: &SubjectName) -> Condition {
     let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(cause.as_str()) };
     let is_silenced = find_subject(context, &topic).is_some_and(|subject| subject.is_held);
     Condition { is_silenced, ..Condition::new(topic, RuleSelector::new(cause, true).rule(context.settings)) }
 }
 
+/// Whether the alerter started so recently that the node's units may still be starting.
 fn is_booting(context: StepContext<'_>) -> bool {
     context.now.since(context.started) < context.cap_wait(context.settings.boot_time)
 }
 
+/// The conditions for the warden's own troubles: its journal is damaged or stalled, it cannot judge any subject, or too
+/// many subjects are accused at once.
 fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
-    let journal = warden.journal.as_ref().map(|fault| match fault {
+    let journal = warden.journal_fault.as_ref().map(|fault| match fault {
         JournalFault::Damaged(_) => node_condition(context, PageCause::Journal),
         JournalFault::Stalled(pending_for) => {
             let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(saturating_millis(*pending_for)));
@@ -66,16 +71,17 @@ fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
         Condition { readiness, ..node_condition(context, cause) }
     });
 
-    let mass = warden.is_mass_accused.then(|| node_condition(context, PageCause::MassAccusation));
-    [journal, blindness, mass].into_iter().flatten().collect()
+    let mass_accusation = warden.is_mass_accused.then(|| node_condition(context, PageCause::MassAccusation));
+    [journal, blindness, mass_accusation].into_iter().flatten().collect()
 }
 
+/// Whether a subject that should run is stopped, and neither a hold nor a repair explains that.
 fn is_left_stopped(subject: &SubjectFacts) -> bool {
-    let is_by_repair = subject.needs_person() || subject.next.is_repair();
-    subject.health == SubjectHealth::Stopped { is_own_stop: true } && !subject.is_held && !is_by_repair
+    let is_stopped_by_repair = subject.needs_person() || subject.next_action.is_repairing();
+    subject.health == SubjectHealth::Stopped { is_own_stop: true } && !subject.is_held && !is_stopped_by_repair
 }
 
-fn stop_condition(context: StepContext<'_>, subject: &SubjectFacts) -> Option<Condition> {
+fn still_stopped_condition(context: StepContext<'_>, subject: &SubjectFacts) -> Option<Condition> {
     if !is_left_stopped(subject) {
         return None;
     }
@@ -86,6 +92,8 @@ fn is_fleet_silent(context: StepContext<'_>, fleet: &FleetFacts) -> bool {
     context.now.since_boot_time(fleet.reported_at) >= FLEET_SILENCE
 }
 
+/// One condition for each alert of the fleet process. If that process has stopped reporting, its alerts are stale, and
+/// the only condition is about its silence.
 fn fleet_conditions(context: StepContext<'_>, fleet: &FleetFacts) -> Vec<Condition> {
     if !is_fleet_silent(context, fleet) {
         return fleet.alerts.iter().filter_map(|alert| fleet_alert_condition(context, alert)).collect();
@@ -112,63 +120,71 @@ fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option
     Some(Condition {
         since: since_ms.map(moment),
         is_start_known: since_ms.is_some(),
-        parts,
+        affected_items: parts,
         ..node_condition(context, alert.cause)
     })
 }
 
+/// The condition for an entry of the node's problem list.
+///
+/// It does not page while a boot excuses it, if a hold causes or covers it, or if its cause needs `page_severities` and
+/// that is off.
 fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Condition {
     let ListedProblem { topic, subject, key, is_error, .. } = listed;
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
-    let case = RuleSelector {
+    let selector = RuleSelector {
         detail: key.as_deref(),
         is_error: *is_error,
         ..RuleSelector::new(cause, topic.subject.is_some())
     };
 
-    let mut rule = case.rule(context.settings);
-    let is_node_warning = rule.end == EndEvidence::Checked && topic.subject.is_none();
+    let mut rule = selector.rule(context.settings);
+    let is_node_warning = rule.end_evidence == EndEvidence::Checked && topic.subject.is_none();
     if is_node_warning && subject.as_ref().is_some_and(|name| context.settings.may_need_approval.contains(name)) {
         rule.wait = context.cap_wait(APPROVAL_WAIT);
     }
 
     let is_held = find_subject(context, topic).is_some_and(|subject| subject.is_held);
-    let is_unwanted = case.needs_severities() && !context.facts.node.has_severities;
+    let lacks_severities = selector.needs_severities() && !context.facts.node.has_severities;
     let is_excused_by_boot = listed.is_normal_at_start && is_booting(context);
     Condition {
         readiness: if is_excused_by_boot { Readiness::NotYet } else { Readiness::AfterWait },
         subject_name: subject.clone(),
-        parts: listed.parts.clone(),
+        affected_items: listed.affected_items.clone(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
         is_start_known: listed.is_start_known,
         is_ending: listed.is_ending,
-        is_silenced: listed.is_due_to_hold || is_held || is_unwanted,
+        is_silenced: listed.is_due_to_hold || is_held || lacks_severities,
         ..Condition::new(topic.clone(), rule)
     }
 }
 
 fn find_subject<'a>(context: StepContext<'a>, topic: &Topic) -> Option<&'a SubjectFacts> {
     let name = topic.subject.as_deref()?;
-    context.subjects().find(|subject| subject.name.as_str() == name)
+    context.enabled_subjects().find(|subject| subject.name.as_str() == name)
 }
 
 /// Whether there is evidence that the problem is over, given that it has no condition now.
-pub(in super::super) fn has_ended(context: StepContext<'_>, topic: &Topic) -> bool {
+pub(in super::super) fn has_problem_ended(context: StepContext<'_>, topic: &Topic) -> bool {
     let node = context.facts.node;
     let subject = find_subject(context, topic);
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
-    let would_be_listed = !node.is_starting && subject.is_none_or(|subject| subject.health == SubjectHealth::Works);
+    // Only then does the absence of a problem from the list prove anything.
+    let is_list_reliable = !node.is_starting && subject.is_none_or(|subject| subject.health == SubjectHealth::Works);
 
     match RuleSelector::new(cause, topic.subject.is_some()).end_evidence() {
         EndEvidence::SubjectWorks => subject.is_none_or(|subject| works_again(subject, cause)),
         EndEvidence::Warden => is_ruled_out_by_warden(context, cause, subject),
         EndEvidence::Unlisted => {
-            would_be_listed && !subject.is_some_and(|subject| may_still_be_stalled(topic, subject))
+            is_list_reliable && !subject.is_some_and(|subject| may_still_be_stalled(topic, subject))
         }
-        EndEvidence::Checked => would_be_listed && !node.unchecked.contains(topic),
+        EndEvidence::Checked => is_list_reliable && !node.unchecked_warnings.contains(topic),
         EndEvidence::Staffed => {
-            would_be_listed
-                && node.listed.iter().all(|listed| listed.topic.known_cause() != Some(PageCause::PostsUnstaffed))
+            is_list_reliable
+                && node
+                    .listed_problems
+                    .iter()
+                    .all(|listed| listed.topic.known_cause() != Some(PageCause::PostsUnstaffed))
         }
     }
 }
@@ -180,6 +196,8 @@ fn may_still_be_stalled(topic: &Topic, subject: &SubjectFacts) -> bool {
     topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_job_in_doubt()
 }
 
+/// Whether the subject has recovered from the outage that paged with `cause`. After a page about a runbook, that
+/// runbook must also need no more attention.
 fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
     let is_runbook_unresolved = match cause {
         PageCause::RunbookUndoFailed => subject.is_held,
@@ -191,11 +209,13 @@ fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
         && matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)
 }
 
+/// Whether the warden's facts prove that the problem with this `cause` is over. It is false while the warden cannot
+/// tell, as just after its start.
 fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
     let warden = context.facts.warden;
     match cause {
         PageCause::Journal | PageCause::JournalWaits => {
-            warden.journal.is_none() && warden.blindness != Some(Blindness::Starting)
+            warden.journal_fault.is_none() && warden.blindness != Some(Blindness::Starting)
         }
         PageCause::MassAccusation | PageCause::MutualAccusation => warden.blindness.is_none() && !warden.is_in_grace,
         PageCause::Dissent => {
@@ -207,6 +227,7 @@ fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: O
         PageCause::StillStopped => subject.is_none_or(|subject| {
             subject.is_held || !matches!(subject.health, SubjectHealth::Unseen | SubjectHealth::Unproven)
         }),
+        // The remaining causes are the fleet's. The fleet process must report that it has cleared them.
         _ => {
             let Some(fleet) = &warden.fleet else { return true };
             let Some(cleared) = &fleet.cleared else { return false };

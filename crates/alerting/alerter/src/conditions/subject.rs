@@ -32,16 +32,17 @@ const NOTES_LAG: Duration = Duration::from_secs(5);
 
 /// Finds the conditions of one subject, in order of preference.
 ///
-/// `start` is when its outage began. `is_overdue` says that the outage has lasted too long, so one condition is due.
+/// Setbacks of its repair come first, newest first. If the outage has lasted too long (`is_overdue`), the first of the
+/// other conditions is due at once.
 pub(in super::super) fn subject_conditions(
     context: StepContext<'_>,
     subject: &SubjectFacts,
-    start: Option<Moment>,
+    outage_start: Option<Moment>,
     is_overdue: bool,
 ) -> Vec<Condition> {
-    let outage_age = start.map_or(Duration::ZERO, |start| context.now.since(start));
+    let outage_age = outage_start.map_or(Duration::ZERO, |outage_start| context.now.since(outage_start));
     let finder = ConditionFinder { context, subject, outage_age };
-    let mut states: Vec<_> = finder
+    let mut conditions: Vec<_> = finder
         .vote_condition()
         .into_iter()
         .chain(finder.next_action_condition())
@@ -49,20 +50,21 @@ pub(in super::super) fn subject_conditions(
         .collect();
 
     // A known fix is likely to end the outage before a person could.
-    if subject.plan.as_ref().is_some_and(PlannedRepair::is_known_fix) {
-        states.iter_mut().for_each(|state| state.readiness = Readiness::NotYet);
+    if subject.planned_repair.as_ref().is_some_and(PlannedRepair::is_known_fix) {
+        conditions.iter_mut().for_each(|condition| condition.readiness = Readiness::NotYet);
     }
     if is_overdue {
-        if states.is_empty() {
-            states.push(finder.still_down_condition());
+        if conditions.is_empty() {
+            conditions.push(finder.still_down_condition());
         }
-        states[0].readiness = Readiness::Due;
+        conditions[0].readiness = Readiness::Due;
     }
-    states.iter_mut().for_each(|state| state.is_silenced |= subject.is_held);
+    conditions.iter_mut().for_each(|condition| condition.is_silenced |= subject.is_held);
 
-    subject.setbacks.iter().rev().filter_map(|setback| finder.setback_condition(setback)).chain(states).collect()
+    subject.setbacks.iter().rev().filter_map(|setback| finder.setback_condition(setback)).chain(conditions).collect()
 }
 
+/// Finds the reasons to page about one subject.
 struct ConditionFinder<'a> {
     context: StepContext<'a>,
     subject: &'a SubjectFacts,
@@ -70,13 +72,16 @@ struct ConditionFinder<'a> {
 }
 
 impl ConditionFinder<'_> {
+    /// Builds a condition about this subject, with the paging rule for `cause` and `reason` and the state of its
+    /// repair.
     fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
         let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
         // A new persona's login is as urgent as its CLI.
         let is_first_login = reason == Some(Reason::Auth) && self.subject.fault.is_some_and(Fault::is_first_login);
-        let ranked_as = if is_first_login { Some(Reason::TickNotStarted) } else { reason };
-        let case = RuleSelector { is_persona, detail: ranked_as.map(Reason::as_str), ..RuleSelector::new(cause, true) };
-        let mut rule = case.rule(self.context.settings);
+        let rule_reason = if is_first_login { Some(Reason::TickNotStarted) } else { reason };
+        let selector =
+            RuleSelector { is_persona, detail: rule_reason.map(Reason::as_str), ..RuleSelector::new(cause, true) };
+        let mut rule = selector.rule(self.context.settings);
         if is_persona && self.needs_wrapper_notes(cause, reason) {
             rule.wait = self.context.cap_wait(NOTES_LAG);
         }
@@ -85,12 +90,12 @@ impl ConditionFinder<'_> {
         let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
         Condition {
             needs_person: self.subject.needs_person(),
-            repair: match &self.subject.next {
-                next if next.is_repair() => RepairState::UnderWay,
+            repair: match &self.subject.next_action {
+                next if next.is_repairing() => RepairState::UnderWay,
                 NextAction::Paused { .. } | NextAction::NoRepair(_) => RepairState::Halted,
                 _ => RepairState::Undecided,
             },
-            round: self.subject.orders,
+            order_count: self.subject.operator_order_count,
             ..Condition::new(topic, rule)
         }
     }
@@ -104,10 +109,11 @@ impl ConditionFinder<'_> {
         }
     }
 
-    fn plain_condition(&self, cause: PageCause) -> Condition {
+    fn condition_without_reason(&self, cause: PageCause) -> Condition {
         self.condition(cause, None)
     }
 
+    /// The condition that reports one setback of a repair, such as a failed runbook. Each setback pages only once.
     fn setback_condition(&self, setback: &Setback) -> Option<Condition> {
         let cause = match &setback.kind {
             SetbackKind::PageStep => PageCause::LadderPage,
@@ -115,13 +121,13 @@ impl ConditionFinder<'_> {
             SetbackKind::Copied { .. } => PageCause::CopiedAside,
             SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => PageCause::RunbookUndoFailed,
             // Another repair may still help.
-            SetbackKind::RunbookFailed { .. } if self.subject.next.is_repair() => return None,
+            SetbackKind::RunbookFailed { .. } if self.subject.next_action.is_repairing() => return None,
             SetbackKind::RunbookFailed { .. } => PageCause::RunbookFailed,
         };
         Some(Condition {
             request: Some(format!("{cause} {}", setback.serial)),
             is_event: true,
-            ..self.plain_condition(cause)
+            ..self.condition_without_reason(cause)
         })
     }
 
@@ -135,7 +141,7 @@ impl ConditionFinder<'_> {
             VoteStatus::Missing | VoteStatus::Counts => return None,
         };
         let readiness = if self.keeps_failing_to_start() { Readiness::Due } else { Readiness::AfterWait };
-        Some(Condition { request, readiness, needs_person: true, ..self.plain_condition(cause) })
+        Some(Condition { request, readiness, needs_person: true, ..self.condition_without_reason(cause) })
     }
 
     /// Whether an agent still fails after [`AUTO_RESTART_WAIT`], like a unit in a crash loop. It is false while no
@@ -146,37 +152,46 @@ impl ConditionFinder<'_> {
             && latest.is_some_and(|latest| self.has_outlasted_restarts(latest))
     }
 
-    /// Whether systemd's `latest` restart came at least [`AUTO_RESTART_WAIT`] after the outage began.
-    fn has_outlasted_restarts(&self, latest: Timestamp) -> bool {
-        self.outage_age >= self.context.now.since_boot_time(latest) + AUTO_RESTART_WAIT
+    /// Whether systemd's `latest_restart` restart came at least [`AUTO_RESTART_WAIT`] after the outage began.
+    fn has_outlasted_restarts(&self, latest_restart: Timestamp) -> bool {
+        self.outage_age >= self.context.now.since_boot_time(latest_restart) + AUTO_RESTART_WAIT
     }
 
     /// The condition that follows from what will happen to the subject next, such as a wait for votes or approval.
     fn next_action_condition(&self) -> Option<Condition> {
         let subject = self.subject;
-        match &subject.next {
+        match &subject.next_action {
             NextAction::Nothing | NextAction::Step | NextAction::Runbook => None,
             // Dissent pages as a warning about the dissenting agent instead.
             NextAction::Votes { .. } if subject.has_dissent() => None,
             NextAction::Votes { delay, .. } => {
-                let mut condition = self.plain_condition(PageCause::NoQuorum);
+                let mut condition = self.condition_without_reason(PageCause::NoQuorum);
                 condition.rule.wait += *delay;
                 Some(condition)
             }
-            NextAction::Unconfirmed if subject.health.is_up() => Some(self.plain_condition(PageCause::Unconfirmed)),
+            NextAction::Unconfirmed if subject.health.is_up() => {
+                Some(self.condition_without_reason(PageCause::Unconfirmed))
+            }
             // A subject that is not up pages for being down instead.
             NextAction::Unconfirmed => None,
             NextAction::Slot { .. } => {
-                let renews = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
-                Some(self.plain_condition(if renews { PageCause::FleetCertificate } else { PageCause::FleetWait }))
+                let is_certificate_renewal = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
+                Some(self.condition_without_reason(if is_certificate_renewal {
+                    PageCause::FleetCertificate
+                } else {
+                    PageCause::FleetWait
+                }))
             }
             // A restart of the warden changes the episode that the operator must name.
             NextAction::Approval(step) => {
-                let request = format!("approve {} {} {}", self.context.facts.warden.instance.0, subject.orders, step.0);
-                Some(Condition { request: Some(request), ..self.plain_condition(PageCause::ApprovalWanted) })
+                let request = format!(
+                    "approve {} {} {}",
+                    self.context.facts.warden.instance.0, subject.operator_order_count, step.0
+                );
+                Some(Condition { request: Some(request), ..self.condition_without_reason(PageCause::ApprovalWanted) })
             }
             NextAction::RunbookApproval { names, .. } => {
-                let mut condition = self.plain_condition(PageCause::RunbookApproval);
+                let mut condition = self.condition_without_reason(PageCause::RunbookApproval);
                 condition.request = Some(format!("approve {}", names.join(" ")));
                 if subject.kind == SubjectKind::K3s {
                     condition.rule.wait = self.context.cap_wait(WARNING_LAG);
@@ -188,7 +203,11 @@ impl ConditionFinder<'_> {
         }
     }
 
-    fn pause_condition(&self, by: HeldBy) -> Option<Condition> {
+    /// The condition of a subject whose repairs are paused, because its steps or its repair budget are used up. `None`
+    /// if it is up without a fault.
+    ///
+    /// It is due once the subject has a fault and systemd's own restarts have had their time.
+    fn pause_condition(&self, paused_by: HeldBy) -> Option<Condition> {
         let subject = self.subject;
         let has_fault = subject.health == SubjectHealth::Down
             || (subject.health == SubjectHealth::Works && subject.fault.is_some());
@@ -198,9 +217,9 @@ impl ConditionFinder<'_> {
 
         let awaits_systemd =
             subject.restarts.is_some() && self.outage_age < self.context.cap_wait(AUTO_RESTART_CONFIRMED);
-        let cause = if by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
+        let cause = if paused_by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
         let readiness = Readiness::due_if(has_fault && !awaits_systemd);
-        Some(Condition { readiness, is_answered_by_order: true, ..self.plain_condition(cause) })
+        Some(Condition { readiness, is_answered_by_order: true, ..self.condition_without_reason(cause) })
     }
 
     /// The condition of a subject that gets no repair. `None` if the obstacle is likely to pass, or if only the
@@ -226,7 +245,9 @@ impl ConditionFinder<'_> {
             // systemd restarts an agent, and one that stays down has no vote.
             RepairObstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
             RepairObstacle::Restrained { restraint, .. } => match restraint {
-                Restraint::SlowStart { .. } | Restraint::Unavailable | Restraint::Unclear { .. } => return None,
+                Restraint::SlowStart { .. } | Restraint::AnswersWithError | Restraint::DeadOrBusy { .. } => {
+                    return None;
+                }
                 _ => PageCause::WantsHuman,
             },
             RepairObstacle::StoppedByStep(ActionKind::CopyAside) => PageCause::CopiedAside,
@@ -247,7 +268,7 @@ impl ConditionFinder<'_> {
             | RepairObstacle::StepHangs { .. } => return None,
         };
 
-        let mut condition = self.plain_condition(cause);
+        let mut condition = self.condition_without_reason(cause);
         if matches!(self.subject.kind, SubjectKind::Agent(_)) {
             condition.rule.wait = condition.rule.wait.max(self.context.cap_wait(AGENT_RESTART_WAIT));
         }
@@ -258,7 +279,7 @@ impl ConditionFinder<'_> {
     fn fault_condition(&self) -> Option<Condition> {
         let subject = self.subject;
         if subject.health != SubjectHealth::Down
-            || matches!(subject.next, NextAction::Runbook | NextAction::Paused { .. })
+            || matches!(subject.next_action, NextAction::Runbook | NextAction::Paused { .. })
         {
             return None;
         }
@@ -268,13 +289,13 @@ impl ConditionFinder<'_> {
             return Some(self.condition(PageCause::WantsHuman, Some(Reason::WantsHuman)));
         }
 
-        let latest = subject.restarts.filter(|restarts| restarts.is_crash_loop)?.latest?;
-        let has_lasted = self.has_outlasted_restarts(latest);
+        let crash_loop = subject.restarts.filter(|restarts| restarts.is_crash_loop)?;
+        let has_lasted = self.has_outlasted_restarts(crash_loop.latest?);
 
         // The result of a running step is seconds away, and would need a second page.
         Some(Condition {
-            readiness: Readiness::due_if(has_lasted && !subject.next.is_repair()),
-            ..self.plain_condition(PageCause::CrashLoop)
+            readiness: Readiness::due_if(has_lasted && !subject.next_action.is_repairing()),
+            ..self.condition_without_reason(PageCause::CrashLoop)
         })
     }
 
@@ -287,12 +308,14 @@ impl ConditionFinder<'_> {
         // An exit with status 0 is not a fault. Without a request, the open page of an earlier fault would hide it.
         let needs_start = self.subject.kind == SubjectKind::K3s
             && matches!(
-                self.subject.next,
+                self.subject.next_action,
                 NextAction::NoRepair(RepairObstacle::LeftDown { cause: Some(DownCause::CleanExit), .. })
             );
         Condition { request: needs_start.then(|| "start".to_owned()), ..self.condition(cause, reason) }
     }
 
+    /// The reason of the subject's fault, if that fault lies in its environment, such as a full disk or an expired
+    /// login.
     fn blocking_reason(&self) -> Option<Reason> {
         self.subject.fault.filter(|fault| fault.class == Some(FaultClass::Environment)).map(|fault| fault.reason)
     }

@@ -13,8 +13,9 @@ fn an_outage_of_k3s_stands_for_its_warnings_unless_they_outlast_it() {
 
 #[test]
 fn a_request_to_approve_a_runbook_stands_only_for_the_warnings_before_it() {
-    let offer =
-        |k3s: &mut SubjectFacts| k3s.next = NextAction::RunbookApproval { names: vec!["prune".into()], because: None };
+    let offer = |k3s: &mut SubjectFacts| {
+        k3s.next_action = NextAction::RunbookApproval { names: vec!["prune".into()], because: None }
+    };
     let disk =
         |since_ms| [ListedProblem { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];
     assert_eq!(Bench::new().list(disk(0)).run(20).with("k3s", offer).run(600).sent, ["30 runbook_approval"]);
@@ -29,7 +30,7 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
     let mut reports: [(&str, Report); 3] = [
         ("disk_full", |_| {}),
         ("environment", |bench| _ = bench.is_blocked("k3s", Reason::DiskFull)),
-        ("journal", |bench| bench.warden.journal = Some(JournalFault::Damaged("no space".into()))),
+        ("journal", |bench| bench.warden.journal_fault = Some(JournalFault::Damaged("no space".into()))),
     ];
 
     for _ in 0..reports.len() {
@@ -41,7 +42,7 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
             bench.run(20);
         }
 
-        bench.is_blocked("otto", Reason::DiskFull).node.listed.push(listed(
+        bench.is_blocked("otto", Reason::DiskFull).node.listed_problems.push(listed(
             "node_condition",
             Some("k3s"),
             Some("DiskPressure"),
@@ -64,7 +65,7 @@ impl Bench {
 fn a_full_disks_page_stands_for_a_stall_until_the_personas_next_tick_has_ended() {
     let stalls = [listed("stalled", Some("otto"), None), listed("stalled", Some("vera"), Some("silent"))];
     let mut bench = Bench::new();
-    bench.list([listed("disk_full", None, Some("/"))]).run(20).node.listed.extend(stalls.clone());
+    bench.list([listed("disk_full", None, Some("/"))]).run(20).node.listed_problems.extend(stalls.clone());
 
     bench.run(80).list([stalls[0].clone()]).run(60).found_full("otto", &[]).run(700);
     assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "160 stalled"]);
@@ -252,7 +253,7 @@ fn a_damaged_datastore_is_one_page_whether_or_not_k3s_exits() {
     bench.with("k3s", |k3s| {
         k3s.health = SubjectHealth::Stopped { is_own_stop: true };
         k3s.outage = None;
-        k3s.next = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.next_action = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
         k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
     });
     assert_eq!(bench.run(600).sent, ["5 copied_aside"]);

@@ -12,8 +12,8 @@ mod timing;
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{
-    Alerter, AlerterFacts, AlerterMemory, AlerterSettings, BadSpells, ClockReading, DiskUse, DuePage, ErrorDigest,
-    ListedProblem, NodeFacts, Notice, OpenAlert, Topic,
+    Alerter, AlerterFacts, AlerterMemory, AlerterSettings, BadSpells, ClockReading, DiskDependencies, DuePage,
+    ErrorDigest, ListedProblem, NodeFacts, Notice, OpenAlert, Topic,
 };
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -69,16 +69,16 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         health: SubjectHealth::Works,
         is_held: false,
         outage: None,
-        recoveries: 0,
+        recovery_count: 0,
         fault: None,
         is_fault_past: false,
-        next: NextAction::Nothing,
+        next_action: NextAction::Nothing,
         cool_down_left: Duration::ZERO,
         is_at_shared_limit: false,
         has_approval_step: false,
-        plan: None,
+        planned_repair: None,
         setbacks: Vec::new(),
-        orders: 0,
+        operator_order_count: 0,
         restarts: None,
         runs: RunHistory::default(),
         start_grace: None,
@@ -104,7 +104,7 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem 
         },
         subject,
         key,
-        parts: Vec::new(),
+        affected_items: Vec::new(),
         is_error: false,
         since_ms: None,
         is_start_known: false,
@@ -115,10 +115,10 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem 
 }
 
 /// Everything is on `/`.
-fn one_disk() -> DiskUse {
+fn one_disk() -> DiskDependencies {
     let root = || ["/".to_owned()].into();
     let subjects = ["k3s", "otto", "vera"].map(|name| (name.to_owned(), root())).into();
-    DiskUse { journal: Some("/".to_owned()), kubelet: root(), subjects }
+    DiskDependencies { journal: Some("/".to_owned()), kubelet: root(), subjects }
 }
 
 impl Bench {
@@ -183,7 +183,7 @@ impl Bench {
             subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
             subject.health = SubjectHealth::Down;
             subject.fault = Some(Fault::parse(fault).unwrap());
-            subject.next = next;
+            subject.next_action = next;
         })
     }
 
@@ -193,11 +193,13 @@ impl Bench {
     }
 
     fn recovers(&mut self, name: &str) -> &mut Self {
-        self.with(name, |it| *it = SubjectFacts { recoveries: it.recoveries + 1, ..working(name, it.kind.clone()) })
+        self.with(name, |it| {
+            *it = SubjectFacts { recovery_count: it.recovery_count + 1, ..working(name, it.kind.clone()) }
+        })
     }
 
     fn list(&mut self, problems: impl IntoIterator<Item = ListedProblem>) -> &mut Self {
-        self.node.listed = problems.into_iter().collect();
+        self.node.listed_problems = problems.into_iter().collect();
         self
     }
 
@@ -236,7 +238,7 @@ impl Bench {
             let inherited =
                 Outage { since: now.boot, since_ms: now.unix_ms, is_inherited: true, is_only_noticed: true };
             subject.outage = subject.outage.map(|_| inherited);
-            subject.recoveries = 0;
+            subject.recovery_count = 0;
         }
         self
     }

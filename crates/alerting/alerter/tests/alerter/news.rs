@@ -29,7 +29,7 @@ fn a_lost_quorum_is_no_news_for_an_outage_that_has_paged() {
 fn after_a_release_a_person_is_asked_again_only_if_the_ladder_is_spent_again() {
     for ((fault, next), pages) in [(blocked(Reason::Auth), 1), ((EXIT_1.to_owned(), GIVEN_UP), 2)] {
         let mut bench = Bench::new();
-        bench.fails("otto", &fault, next).run(100).with("otto", |otto| otto.orders += 1).run(600);
+        bench.fails("otto", &fault, next).run(100).with("otto", |otto| otto.operator_order_count += 1).run(600);
         assert_eq!(bench.sent.len(), pages);
     }
 }
@@ -37,7 +37,11 @@ fn after_a_release_a_person_is_asked_again_only_if_the_ladder_is_spent_again() {
 #[test]
 fn a_blocked_persona_stays_a_warning_while_no_quorum_reports_and_pages_again_if_it_gets_worse() {
     let mut bench = Bench::new();
-    bench.is_blocked("otto", Reason::Quota).run(400).with("otto", |otto| otto.next = NextAction::Nothing).run(100);
+    bench
+        .is_blocked("otto", Reason::Quota)
+        .run(400)
+        .with("otto", |otto| otto.next_action = NextAction::Nothing)
+        .run(100);
     bench.is_blocked("otto", Reason::Auth).run(100).recovers("otto").run(20);
     assert_eq!(bench.sent, ["0 environment", "503 environment", "610 end of environment and environment"]);
 }
@@ -90,8 +94,8 @@ fn a_warning_that_becomes_an_error_pages_again_once_and_ends_only_when_the_agent
         bench.list(credential(false)).run(100).list(credential(true)).run(100);
     }
 
-    bench.node.unchecked.insert(credential(false)[0].topic.clone());
-    bench.list([]).run(100).node.unchecked.clear();
+    bench.node.unchecked_warnings.insert(credential(false)[0].topic.clone());
+    bench.list([]).run(100).node.unchecked_warnings.clear();
     assert_eq!(bench.run(20).sent, ["60 credential", "100 credential", "710 end of credential"]);
 }
 
@@ -116,15 +120,19 @@ fn a_personas_other_error_line_is_news_after_a_recovery_or_about_its_settings() 
 
 #[test]
 fn another_damaged_file_is_news_while_the_first_page_waits_to_resolve() {
-    let damaged =
-        |file: &str| [ListedProblem { parts: vec![file.into()], ..listed("settings", Some("otto"), Some("damaged")) }];
+    let damaged = |file: &str| {
+        [ListedProblem { affected_items: vec![file.into()], ..listed("settings", Some("otto"), Some("damaged")) }]
+    };
     let mut bench = Bench::new();
     bench.list(damaged("a")).run(100).list([]).run(5).list(damaged("b")).run(100);
     assert_eq!(bench.sent, ["10 settings", "109 settings"]);
 }
 
 fn failed(units: &[&str]) -> [ListedProblem; 1] {
-    [ListedProblem { parts: units.iter().map(|&unit| unit.into()).collect(), ..listed("unit_failed", None, None) }]
+    [ListedProblem {
+        affected_items: units.iter().map(|&unit| unit.into()).collect(),
+        ..listed("unit_failed", None, None)
+    }]
 }
 
 #[test]

@@ -153,10 +153,10 @@ fn a_personas_page_outlasts_its_stop_but_ends_when_it_is_turned_off() {
     bench.is_blocked("otto", Reason::Quota).run(100);
     bench.with("otto", |otto| {
         otto.health = SubjectHealth::Stopped { is_own_stop: false };
-        (otto.outage, otto.fault, otto.next) = (None, None, NextAction::Nothing);
+        (otto.outage, otto.fault, otto.next_action) = (None, None, NextAction::Nothing);
     });
     assert_eq!(bench.run(100).sent, ["0 environment"]);
 
-    bench.node.turned_off.insert("otto".to_owned());
+    bench.node.turned_off_personas.insert("otto".to_owned());
     assert_eq!(bench.run(100).sent, ["0 environment", "210 end of environment"]);
 }

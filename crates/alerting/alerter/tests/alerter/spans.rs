@@ -3,7 +3,7 @@
 use super::*;
 
 const UNAVAILABLE: NextAction =
-    NextAction::NoRepair(RepairObstacle::Restrained { restraint: core::Restraint::Unavailable, exit: None });
+    NextAction::NoRepair(RepairObstacle::Restrained { restraint: core::Restraint::AnswersWithError, exit: None });
 
 impl Bench {
     /// Its probe has begun to fail, and no quorum reports a fault yet.
@@ -16,7 +16,7 @@ impl Bench {
     }
 
     fn earlier(&self) -> Option<BadSpells> {
-        self.open.last().unwrap().0.earlier
+        self.open.last().unwrap().0.earlier_spells
     }
 }
 
@@ -35,7 +35,7 @@ fn a_service_that_fails_for_45_s_of_every_minute_gets_one_page_with_its_cause() 
     let (page, second) = &bench.open[0];
     assert_eq!(bench.sent, [format!("{second} still_down")]);
     assert!(page.needs_person);
-    assert_eq!(page.earlier, seconds(0, second / 60 * 45));
+    assert_eq!(page.earlier_spells, seconds(0, second / 60 * 45));
 }
 
 #[test]

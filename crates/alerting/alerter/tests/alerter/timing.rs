@@ -24,7 +24,7 @@ fn a_fault_that_needs_a_person_from_the_start_is_one_page_whatever_the_ladder_do
     bench.is_blocked("k3s", Reason::Setup).run(30);
     let lacks_votes = NextAction::Votes { delay: Duration::ZERO, lacks_voters: false };
     for next in [NextAction::Step, lacks_votes, RETRYING, GIVEN_UP] {
-        bench.with("k3s", |k3s| k3s.next = next).run(200);
+        bench.with("k3s", |k3s| k3s.next_action = next).run(200);
     }
     assert_eq!(bench.sent, ["0 environment"]);
 }
@@ -52,13 +52,13 @@ fn a_planned_runbook_pages_only_after_five_minutes_or_once_it_is_off() {
     let planned = || {
         let plan = core::PlannedRepair::Runbook { name: "roll-back-config".into(), at: at(600).boot };
         let mut bench = Bench::new();
-        bench.is_blocked("k3s", Reason::Setup).with("k3s", |k3s| k3s.plan = Some(plan)).run(100);
+        bench.is_blocked("k3s", Reason::Setup).with("k3s", |k3s| k3s.planned_repair = Some(plan)).run(100);
         bench
     };
 
     assert_eq!(planned().recovers("k3s").run(HOUR).sent, NOTHING);
     assert_eq!(planned().run(400).sent, ["300 environment"]);
-    assert_eq!(planned().with("k3s", |k3s| k3s.plan = None).run(10).sent, ["100 environment"]);
+    assert_eq!(planned().with("k3s", |k3s| k3s.planned_repair = None).run(10).sent, ["100 environment"]);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn an_alert_stays_open_through_a_hold_and_a_stop_and_keeps_its_start() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, RETRYING).run(10);
     let stopped = SubjectHealth::Stopped { is_own_stop: false };
-    bench.with("db", |db| (db.health, db.outage, db.next) = (stopped, None, NextAction::Nothing)).run(2 * HOUR);
+    bench.with("db", |db| (db.health, db.outage, db.next_action) = (stopped, None, NextAction::Nothing)).run(2 * HOUR);
     bench.fails("db", EXIT_1, RETRYING).run(1);
     assert_eq!((bench.last_since(), bench.sent.len()), (0, 2));
 }
@@ -146,7 +146,7 @@ fn a_subject_that_works_has_its_outage_resolved_although_it_still_needs_attentio
     let mut bench = Bench::new();
     bench.fails("k3s", EXIT_1, RETRYING).run(100).recovers("k3s").with("k3s", |k3s| {
         k3s.fault = Fault::parse("- wants_human");
-        k3s.next = NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman));
+        k3s.next_action = NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman));
     });
     bench.run(100).recovers("k3s").run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "103 wants_human", "110 end of ladder_spent", "210 end of wants_human"]);
@@ -158,7 +158,7 @@ fn a_copy_of_the_datastore_is_one_page_and_no_warning_about_a_stop_follows() {
     let mut bench = Bench::new();
     bench.with("k3s", |k3s| {
         k3s.health = SubjectHealth::Stopped { is_own_stop: true };
-        k3s.next = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.next_action = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
         k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
     });
     bench.run(100).restart_warden().with("k3s", |k3s| k3s.setbacks.clear()).run(HOUR);

@@ -113,7 +113,7 @@ fn a_webhook_and_a_command_get_the_digest_only_if_asked() {
     let page = PageSettings { command, ..settings("08:00", &all) };
     assert_eq!(page.digest_destinations(), [Ntfy, Slack, Discord, Telegram]);
 
-    let page = PageSettings { webhook_digest: true, command_digest: true, ..page };
+    let page = PageSettings { sends_digest_to_webhook: true, sends_digest_to_command: true, ..page };
     assert_eq!(page.digest_destinations(), [Webhook, Ntfy, Slack, Discord, Telegram, Program]);
 }
 

@@ -36,9 +36,11 @@ impl Notice {
         self.is_reminder && self.over_ms.is_none()
     }
 
+    /// The text for a destination that people read: one line if resolved, the headline and the diagnosis for an update,
+    /// and otherwise the whole page. It begins with `start`.
     fn multiline_text(&self, start: &str, text: &PageText) -> String {
         let layout = PageLayout {
-            start,
+            headline_prefix: start,
             cause: self.topic.known_cause(),
             is_reminder: self.is_reminder,
             // Discord and Telegram get a code block.

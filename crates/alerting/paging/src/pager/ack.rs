@@ -16,6 +16,7 @@ use zeta_bft_untrusted as untrusted;
 /// The longest acknowledgement, in seconds.
 pub const MAX_SECONDS: u64 = 30 * 24 * 3600;
 
+/// The operator's request to acknowledge open pages, or to undo that.
 #[derive(Clone, Debug)]
 pub struct AckOrder {
     /// The spellings of one name. If there is none, the order is for all open pages.
@@ -35,7 +36,8 @@ impl AckOrder {
     ) -> Result<Vec<String>, String> {
         let can_change = |page: &PageMessage| self.ack.is_some() || page.active_ack(now_ms).is_some();
         let is_named = |page: &PageMessage| {
-            self.names.is_empty() || page_names(&page.topic, listed).any(|name| self.names.iter().any(|it| it == name))
+            self.names.is_empty()
+                || page_names(&page.topic, listed).any(|name| self.names.iter().any(|wanted| wanted == name))
         };
 
         // An outage has an alert for each of its causes, and a person knows it by the newest.
@@ -50,12 +52,12 @@ impl AckOrder {
         }
 
         let state = if self.ack.is_some() { "open" } else { "acknowledged" };
-        let others: BTreeSet<_> =
-            sent.open_pages().filter(|page| can_change(page)).map(|it| short_name(&it.topic)).collect();
+        let other_names: BTreeSet<_> =
+            sent.open_pages().filter(|page| can_change(page)).map(|page| short_name(&page.topic)).collect();
         if let Some(name) = self.names.first()
-            && !others.is_empty()
+            && !other_names.is_empty()
         {
-            return Err(format!("no {state} page names `{name}`; {state}: {}", Vec::from_iter(others).join(", ")));
+            return Err(format!("no {state} page names `{name}`; {state}: {}", Vec::from_iter(other_names).join(", ")));
         }
         Err(format!("no page is {state}"))
     }
@@ -64,7 +66,7 @@ impl AckOrder {
 /// The names by which `zeta-bft ack` can select a page: its subject, disk or workload, failed units, and cause.
 fn page_names<'a>(topic: &'a Topic, listed: &'a [ListedProblem]) -> impl Iterator<Item = &'a str> {
     let problems = listed.iter().filter(move |problem| problem.topic == *topic);
-    let problem_names = problems.flat_map(|problem| problem.subject.iter().chain(&problem.parts));
+    let problem_names = problems.flat_map(|problem| problem.subject.iter().chain(&problem.affected_items));
     // The reason of `eviction_near` begins with a mount point.
     let first_word = topic.reason.as_deref().and_then(|reason| reason.split(' ').next());
 
@@ -74,6 +76,7 @@ fn page_names<'a>(topic: &'a Topic, listed: &'a [ListedProblem]) -> impl Iterato
 
 /// The acknowledgements that are in force, as notices for the problem list.
 pub(super) fn ack_problems(sent: &SentAlerts, now_ms: u64) -> Vec<Problem> {
+    // Pages that share a name give one entry, for the newest of them.
     let acknowledged =
         sent.open_pages().filter_map(|page| Some((short_name(&page.topic), (page, page.active_ack(now_ms)?))));
     let problem = |(name, (page, ack)): (&str, (&PageMessage, &Ack))| {

@@ -17,40 +17,44 @@ use zeta_bft_status::page_text::PageText;
 /// After this many pages with news on one topic, further ones only change the text of the last alert.
 const MAX_REPLACED: usize = 16;
 
-pub struct Dispatcher<'a> {
+/// Records the alerter's notices as sent, and queues each for the destinations that should get it.
+pub struct NoticeDispatcher<'a> {
     pub now: ClockReading,
     pub routes: &'a PageRoutes,
     pub sent: &'a mut SentAlerts,
     pub queue: &'a mut DeliveryQueue,
 }
 
-impl Dispatcher<'_> {
-    /// Records `page` as open, and queues it for its destinations. A reminder keeps the open page's acknowledgement.
+impl NoticeDispatcher<'_> {
+    /// Records `page` as open, and queues it for its destinations.
+    ///
+    /// A reminder keeps the open page's acknowledgement, and then goes only to the destinations that have their own.
+    /// Any other page ends the acknowledgements of its outage.
     pub fn queue_page(&mut self, page: &DuePage, text: PageText) {
         let now_ms = self.now.unix_ms;
-        let is_warning = self.routes.severities && page.severity == PageSeverity::Warning;
+        let is_warning = self.routes.has_severities && page.severity == PageSeverity::Warning;
         let replaced = self.replaced_severities(page, &text, is_warning);
-        let repeated = self
+        let repeated_page = self
             .sent
             .find_open(&page.topic)
-            .filter(|open| page.why == PageTrigger::Repeat && open.replaced == replaced);
-        let is_reminder = repeated.is_some();
+            .filter(|open| page.trigger == PageTrigger::Repeat && open.replaced == replaced);
+        let is_reminder = repeated_page.is_some();
 
         // If a new outage begins before the previous one's page is resolved, its first page comes as a repeat. The
         // start time tells the two apart, so that the old acknowledgement does not hide the new outage.
-        let start_ms = page.earlier.map_or(page.since_ms, |spells| spells.since_ms);
+        let start_ms = page.earlier_spells.map_or(page.since_ms, |spells| spells.since_ms);
         // A change of `needs_person` ends no acknowledgement, because it flaps after a boot until the agents vote.
-        let is_known = |open: &&PageMessage| {
+        let may_keep_ack = |open: &&PageMessage| {
             let is_worse = open.is_warning && !is_warning;
-            page.why == PageTrigger::Repeat
+            page.trigger == PageTrigger::Repeat
                 && !is_worse
                 && open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms)
         };
-        let known = self.sent.find_open(&page.topic).filter(is_known);
-        let ack = known.and_then(|open| open.active_ack(now_ms)).cloned();
-        let reminders = repeated.map(|open| open.reminders.unwrap_or(0).saturating_add(ack.is_none().into()));
-        let is_due = |to: &Destination| ack.is_none() || to.has_own_ack();
-        let destinations: Vec<_> = self.routes.all.iter().copied().filter(is_due).collect();
+        let unchanged_page = self.sent.find_open(&page.topic).filter(may_keep_ack);
+        let ack = unchanged_page.and_then(|open| open.active_ack(now_ms)).cloned();
+        let reminders = repeated_page.map(|open| open.reminders.unwrap_or(0).saturating_add(ack.is_none().into()));
+        let should_receive = |to: &Destination| ack.is_none() || to.has_own_ack();
+        let destinations: Vec<_> = self.routes.all.iter().copied().filter(should_receive).collect();
 
         if ack.is_none()
             && let Some(subject) = page.topic.outage_subject()
@@ -62,8 +66,8 @@ impl Dispatcher<'_> {
 
         let new = PageMessage::new(page.topic.clone(), text.shortened(), now_ms);
         let new = PageMessage { is_warning, replaced, reminders, ack, raised_ms: Some(now_ms), ..new };
-        let mut message = self.sent.raise(self.now.boot, new);
-        if page.why != PageTrigger::Repeat {
+        let mut message = self.sent.record_page(self.now.boot, new);
+        if page.trigger != PageTrigger::Repeat {
             // The diagnosis predates the news in this page.
             message.diagnosis = None;
         }
@@ -78,7 +82,7 @@ impl Dispatcher<'_> {
         let needs_person = |text: &PageText| text.outage.as_ref().map(|outage| outage.needs_person);
         let has_other_need = needs_person(text).zip(needs_person(&open.text)).is_some_and(|(new, old)| new != old);
 
-        let has_news = (page.why != PageTrigger::Repeat || has_other_need) && open.replaced.len() < MAX_REPLACED;
+        let has_news = (page.trigger != PageTrigger::Repeat || has_other_need) && open.replaced.len() < MAX_REPLACED;
         // The severity is one of Alertmanager's labels, so a higher severity is always a new alert.
         let is_worse = open.is_warning && !is_warning;
 
@@ -111,8 +115,8 @@ impl Dispatcher<'_> {
                 }
             }
 
-            let is_left = |open: &&PageMessage| open.topic.has_same_subject(topic) && !topics.contains(&open.topic);
-            let still_open = self.sent.open_pages().filter(is_left).last().map(|open| open.text.headline.clone());
+            let stays_open = |open: &&PageMessage| open.topic.has_same_subject(topic) && !topics.contains(&open.topic);
+            let still_open = self.sent.open_pages().filter(stays_open).last().map(|open| open.text.headline.clone());
             let message = PageMessage { still_open, ..message };
 
             let is_newest = topics.last() == Some(topic);
@@ -120,6 +124,7 @@ impl Dispatcher<'_> {
         }
     }
 
+    /// Queues the periodic resends that are due, because Alertmanager forgets its alerts when it restarts.
     pub fn refresh_alertmanagers(&mut self) {
         for message in self.sent.take_refreshes(self.now.boot) {
             for to in receivers(&message, &self.alertmanagers()) {

@@ -46,8 +46,8 @@ impl HeartbeatOutcome {
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatSchedule {
     started_at: Timestamp,
-    running: bool,
-    last: Option<HeartbeatOutcome>,
+    is_sending: bool,
+    last_outcome: Option<HeartbeatOutcome>,
     /// Consecutive failed requests.
     failures: u32,
     /// When the failures began, in Unix milliseconds.
@@ -57,12 +57,12 @@ pub(super) struct HeartbeatSchedule {
 impl HeartbeatSchedule {
     /// When the next heartbeat is due. `None` if heartbeats are off, or one is being sent.
     pub(super) fn next_due(&self, interval: Option<Duration>) -> Option<Timestamp> {
-        if self.running {
+        if self.is_sending {
             return None;
         }
 
         let interval = interval?;
-        let wait = match &self.last {
+        let wait = match &self.last_outcome {
             None => Duration::ZERO,
             Some(HeartbeatOutcome::Sent) => interval,
             Some(HeartbeatOutcome::Withheld(_)) => RECHECK.min(interval),
@@ -75,11 +75,11 @@ impl HeartbeatSchedule {
     }
 
     /// If a heartbeat is due to be sent, marks it as started and returns true.
-    pub(super) fn take_due(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
+    pub(super) fn try_start(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
         let is_due = self.next_due(interval).is_some_and(|due| due <= now);
         if is_due {
             self.started_at = now;
-            self.running = true;
+            self.is_sending = true;
         }
         is_due
     }
@@ -87,13 +87,17 @@ impl HeartbeatSchedule {
     /// Records the outcome of a heartbeat to the external monitor, and logs it if it differs from the last one. If the
     /// very first heartbeat is withheld, that is not a warning: it is normal to have no quorum just after startup.
     pub(super) fn record_outcome(&mut self, now: Timestamp, wall_ms: u64, outcome: HeartbeatOutcome) {
-        match &outcome {
-            _ if self.last.as_ref() == Some(&outcome) => {}
-            HeartbeatOutcome::Sent => info!("sending heartbeats"),
-            HeartbeatOutcome::Withheld(why) if self.last.is_none() => info!("no heartbeat yet, because {why}"),
-            HeartbeatOutcome::Withheld(why) => warn!("heartbeats are paused, because {why}"),
-            HeartbeatOutcome::Failed(failure) => warn!(error = failure.why, "heartbeat failed; will retry"),
+        if self.last_outcome.as_ref() != Some(&outcome) {
+            match &outcome {
+                HeartbeatOutcome::Sent => info!("sending heartbeats"),
+                HeartbeatOutcome::Withheld(why) if self.last_outcome.is_none() => {
+                    info!("no heartbeat yet, because {why}")
+                }
+                HeartbeatOutcome::Withheld(why) => warn!("heartbeats are paused, because {why}"),
+                HeartbeatOutcome::Failed(failure) => warn!(error = failure.reason, "heartbeat failed; will retry"),
+            }
         }
+
         if matches!(outcome, HeartbeatOutcome::Failed(_)) {
             if self.failures == 0 {
                 self.failing_since_ms = wall_ms;
@@ -103,8 +107,8 @@ impl HeartbeatSchedule {
         } else {
             self.failures = 0;
         }
-        self.last = Some(outcome);
-        self.running = false;
+        self.last_outcome = Some(outcome);
+        self.is_sending = false;
     }
 
     /// Resets the failure count after `test-page` has delivered a heartbeat.
@@ -115,14 +119,14 @@ impl HeartbeatSchedule {
     /// Returns a delivery problem for `zeta-bft status` to show once two heartbeats in a row have failed. The external
     /// monitor cannot be relied on for this, because it may not alert if it has never received a heartbeat.
     pub(super) fn backlog(&self) -> Option<PageBacklog> {
-        let Some(HeartbeatOutcome::Failed(failure)) = &self.last else { return None };
+        let Some(HeartbeatOutcome::Failed(failure)) = &self.last_outcome else { return None };
         if self.failures <= 1 {
             return None;
         }
 
         let destination = Destination::Heartbeat.to_string();
         let since = format_rfc3339(self.failing_since_ms / 1000 * 1000);
-        Some(PageBacklog { destination, since, error: failure.why.clone(), ..PageBacklog::default() })
+        Some(PageBacklog { destination, since, error: failure.reason.clone(), ..PageBacklog::default() })
     }
 }
 

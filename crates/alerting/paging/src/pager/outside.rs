@@ -68,13 +68,14 @@ pub struct WardenWatch {
     rule: PageRule,
     routes: PageRoutes,
     state: WardenWatchState,
-    saved: WardenWatchState,
+    saved_state: WardenWatchState,
     files: SavedState<WardenWatchState>,
     queue: DeliveryQueue,
 }
 
 impl WardenWatch {
-    /// Continues from the saved state, if there is any.
+    /// Creates the watch with the state that its last run saved, if any. After a reboot, the times that were measured
+    /// on the boot clock are dropped.
     pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: PageRoutes) -> Self {
         let files = SavedState::new(paths, "warden-down.json");
         let from_earlier_boot = || {
@@ -91,7 +92,7 @@ impl WardenWatch {
         queue.restore(state.queue.clone());
         let settings = AlerterSettings { timing: policy.timing, has_fixed_repeats, ..AlerterSettings::default() };
         let rule = RuleSelector::new(PageCause::WardenDown, false).rule(&settings);
-        Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, files, queue }
+        Self { paths: paths.clone(), policy, rule, routes, saved_state: state.clone(), state, files, queue }
     }
 
     pub fn set_routes(&mut self, routes: PageRoutes) {
@@ -104,7 +105,7 @@ impl WardenWatch {
     }
 
     /// Whether the last check did not fail, and no page is open or undelivered.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn has_nothing_pending(&self) -> bool {
         self.state == WardenWatchState::default()
     }
 
@@ -115,9 +116,9 @@ impl WardenWatch {
     }
 
     /// Records a check, and makes one attempt at each notice that is due.
-    pub async fn update(&mut self, seen: &WardenCheck, courier: &Courier) {
+    pub async fn update(&mut self, check: &WardenCheck, courier: &Courier) {
         let now = clock::now();
-        self.record_check(now, clock::unix_ms(), seen);
+        self.record_check(now, clock::unix_ms(), check);
         self.refresh_alertmanagers(now, clock::unix_ms());
         self.queue.retain_destinations(&self.routes.all);
 
@@ -135,8 +136,8 @@ impl WardenWatch {
     }
 
     /// Updates the state with one check's result, and queues a page, a reminder or a resolved notice if one is due.
-    fn record_check(&mut self, now: Timestamp, wall_ms: u64, seen: &WardenCheck) {
-        let how = match seen {
+    fn record_check(&mut self, now: Timestamp, wall_ms: u64, check: &WardenCheck) {
+        let how = match check {
             WardenCheck::Answers { since_crash: Some(age) } if *age < self.check_interval() => {
                 "it keeps crashing or hanging"
             }
@@ -149,16 +150,17 @@ impl WardenWatch {
         };
 
         let age = |nanos| now.saturating_since(Timestamp::from_nanos(nanos));
-        let lasted = age(*self.state.down_since.get_or_insert(now.as_nanos()));
+        let down_for = age(*self.state.down_since.get_or_insert(now.as_nanos()));
         // After a reboot, only the wall clock dates the last page.
         let by_wall_clock = || wall_ms.checked_sub(self.state.page.as_ref()?.raised_ms?).map(Duration::from_millis);
         let page_age = self.state.paged_at.map(age).or_else(by_wall_clock);
-        let is_recent = page_age.is_some_and(|age| age < self.rule.repeat.interval_after(self.state.reminders));
-        if lasted < self.grace_period() || is_recent {
+        let has_paged_recently =
+            page_age.is_some_and(|age| age < self.rule.repeat.interval_after(self.state.reminders));
+        if down_for < self.grace_period() || has_paged_recently {
             return;
         }
 
-        let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
+        let began_ms = wall_ms.saturating_sub(down_for.as_millis().try_into().unwrap_or(u64::MAX));
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
         let text = PageText::from_problem(&self.warden_down_problem(how).with_start(Some(started_ms)));
         let has_service_labels = self.state.page.as_ref().is_none_or(|open| open.has_service_labels);
@@ -215,8 +217,11 @@ impl WardenWatch {
         }
     }
 
+    /// The problem to page about while the warden is down, with the subjects that it leaves unguarded. It quotes the
+    /// error with which the warden exited, or else `how`, the service manager's account.
     fn warden_down_problem(&self, how: &str) -> Problem {
-        let subjects = self.policy.subjects.iter().filter(|(_, it)| !matches!(it.kind, SubjectKind::Agent(_)));
+        let subjects =
+            self.policy.subjects.iter().filter(|(_, subject)| !matches!(subject.kind, SubjectKind::Agent(_)));
         let mut names: Vec<_> = subjects.map(|(name, _)| name.to_string()).collect();
         if names.len() > MAX_NAMES {
             let others = names.split_off(MAX_NAMES);
@@ -232,10 +237,10 @@ impl WardenWatch {
 
     fn save_if_changed(&mut self) {
         self.state.queue = self.queue.deliveries_to_save();
-        if self.state == self.saved {
+        if self.state == self.saved_state {
             return;
         }
-        self.saved = self.state.clone();
+        self.saved_state = self.state.clone();
         self.files.write(&self.state);
     }
 }

@@ -28,6 +28,7 @@ pub(super) const MAX_WAITING: usize = 128;
 /// Maximum concurrent attempts per destination.
 const MAX_SENDING: usize = 4;
 
+/// A queued notice, and the state of its attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
     notice: Notice,
@@ -49,6 +50,18 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
+    /// How long to wait after the attempt that has just failed. `rejections` must already count it, and `failures` not.
+    fn retry_wait_seconds(&self, destination: Destination) -> u64 {
+        let (waits, earlier_retries) = if self.rejections > 0 {
+            (REJECTED_WAITS, self.rejections - 1)
+        } else if destination == Destination::Program {
+            (COMMAND_WAITS, self.failures)
+        } else {
+            (HTTP_WAITS, self.failures)
+        };
+        waits[earlier_retries.min(waits.len() - 1)]
+    }
+
     fn is_same_alert(&self, other: &Notice) -> bool {
         self.notice.destination == other.destination && self.notice.topic == other.topic
     }
@@ -57,19 +70,21 @@ impl Delivery {
         self.notice.destination == other.destination && self.notice.topic.has_same_subject(&other.topic)
     }
 
-    /// Whether `later` must wait until this delivery is done.
-    fn blocks(&self, later: &Notice) -> bool {
+    /// Whether `later` must wait until this delivery is done. Notices about one alert always keep their order, and so
+    /// do those about one subject unless this one was rejected.
+    fn must_precede(&self, later: &Notice) -> bool {
         self.is_same_alert(later) || (self.is_same_subject(later) && self.rejections == 0)
     }
 }
 
+/// The notices that have not been delivered yet, for all destinations.
 #[derive(Debug, Default)]
 pub struct DeliveryQueue {
     /// All queued deliveries, oldest first.
-    all: Vec<Delivery>,
+    deliveries: Vec<Delivery>,
     last_id: u64,
     /// The end of each destination's `Retry-After` pause.
-    paused: BTreeMap<Destination, Timestamp>,
+    paused_until: BTreeMap<Destination, Timestamp>,
 }
 
 impl DeliveryQueue {
@@ -81,20 +96,24 @@ impl DeliveryQueue {
             // An update must not hold up a later notice. A repeated page has the diagnosis too.
             self.drop_waiting_update(&new.notice);
             // An earlier notice may wait hours for its retry. Retry it now, so that it does not hold up the new one.
-            self.all.iter_mut().filter(|old| old.blocks(&new.notice)).for_each(|old| old.due = Timestamp::ZERO);
+            self.deliveries
+                .iter_mut()
+                .filter(|old| old.must_precede(&new.notice))
+                .for_each(|old| old.due = Timestamp::ZERO);
 
-            let is_waiting_page = |it: &Delivery| !it.sending && it.notice.ended_ms.is_none();
-            let last = self.all.iter().rposition(|old| old.is_same_alert(&new.notice));
-            match last.filter(|at| is_waiting_page(&self.all[*at]) && is_waiting_page(&new)) {
-                Some(at) => {
-                    let old = self.all.remove(at);
+            let is_waiting_page = |delivery: &Delivery| !delivery.sending && delivery.notice.ended_ms.is_none();
+            let last = self.deliveries.iter().rposition(|old| old.is_same_alert(&new.notice));
+            let queued_copy = last.filter(|index| is_waiting_page(&self.deliveries[*index]) && is_waiting_page(&new));
+            match queued_copy {
+                Some(index) => {
+                    let old = self.deliveries.remove(index);
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
                     let rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
                     let is_reminder = old.notice.is_reminder && new.notice.is_reminder;
                     let is_first_reminder = old.notice.is_first_reminder || new.notice.is_first_reminder;
                     let notice = Notice { id: old.notice.id, is_reminder, is_first_reminder, ..new.notice };
-                    self.all.push(Delivery { notice, rejections, is_refresh: false, ..old });
+                    self.deliveries.push(Delivery { notice, rejections, is_refresh: false, ..old });
                 }
                 None => self.add(new),
             }
@@ -112,8 +131,9 @@ impl DeliveryQueue {
         }
     }
 
+    /// Drops the queued update that `successor` makes obsolete, unless it is being sent.
     fn drop_waiting_update(&mut self, successor: &Notice) {
-        self.all.retain(|old| old.sending || !old.notice.is_update || !old.is_same_alert(successor));
+        self.deliveries.retain(|old| old.sending || !old.notice.is_update || !old.is_same_alert(successor));
     }
 
     /// Queues a periodic resend to Alertmanager, unless the queue is full or already has a notice of that alert.
@@ -121,9 +141,9 @@ impl DeliveryQueue {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         let new = Delivery { is_refresh: true, ..self.new_delivery(wall_ms, message, destination) };
         if self.deliveries_to(destination).count() < MAX_WAITING
-            && !self.all.iter().any(|old| old.is_same_alert(&new.notice))
+            && !self.deliveries.iter().any(|old| old.is_same_alert(&new.notice))
         {
-            self.all.push(new);
+            self.deliveries.push(new);
         }
     }
 
@@ -143,60 +163,62 @@ impl DeliveryQueue {
     /// Adds a delivery. A full queue drops periodic resends first, then updates, then resolved notices, then pages.
     fn add(&mut self, new: Delivery) {
         let destination = new.notice.destination;
-        self.all.push(new);
+        self.deliveries.push(new);
         if self.deliveries_to(destination).count() <= MAX_WAITING {
             return;
         }
 
         let importance = |old: &Delivery| (!old.is_refresh, !old.notice.is_update, old.notice.ended_ms.is_none());
         let waiting =
-            self.all.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
-        if let Some((at, _)) = waiting.min_by_key(|(_, old)| importance(old)) {
-            log_dropped(&self.all.remove(at), "the queue is full");
+            self.deliveries.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
+        if let Some((index, _)) = waiting.min_by_key(|(_, old)| importance(old)) {
+            log_dropped(&self.deliveries.remove(index), "the queue is full");
         }
     }
 
     fn deliveries_to(&self, destination: Destination) -> impl Iterator<Item = &Delivery> {
-        self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
+        self.deliveries.iter().filter(move |delivery| delivery.notice.destination == destination)
     }
 
     /// The indices of the deliveries that can be sent once due: not already being sent, first in line, and
     /// within [`MAX_SENDING`].
     fn ready_indices(&self) -> impl Iterator<Item = usize> {
-        (0..self.all.len()).filter(|at| {
-            let Delivery { notice, sending, .. } = &self.all[*at];
+        (0..self.deliveries.len()).filter(|index| {
+            let Delivery { notice, sending, .. } = &self.deliveries[*index];
             !sending
-                && !self.all[..*at].iter().any(|earlier| earlier.blocks(notice))
+                && !self.deliveries[..*index].iter().any(|earlier| earlier.must_precede(notice))
                 && self.deliveries_to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
         })
     }
 
-    fn due_at(&self, at: usize) -> Timestamp {
-        let Delivery { notice, due, .. } = &self.all[at];
-        self.paused.get(&notice.destination).map_or(*due, |until| *until.max(due))
+    /// When the delivery at `index` may be tried: at its retry time, or once its destination's pause ends if that is
+    /// later.
+    fn due_at(&self, index: usize) -> Timestamp {
+        let Delivery { notice, due, .. } = &self.deliveries[index];
+        self.paused_until.get(&notice.destination).map_or(*due, |until| *until.max(due))
     }
 
-    pub fn next_attempt(&self) -> Option<Timestamp> {
-        self.ready_indices().map(|at| self.due_at(at)).min()
+    pub fn next_attempt_time(&self) -> Option<Timestamp> {
+        self.ready_indices().map(|index| self.due_at(index)).min()
     }
 
     /// Returns a due notice and marks it as being sent. Updates come last, and first attempts before retries.
     pub fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
-        let rank = |at: &usize| (self.all[*at].notice.is_update, self.all[*at].failures);
-        let at = self.ready_indices().filter(|at| self.due_at(*at) <= now).min_by_key(rank)?;
-        self.all[at].sending = true;
+        let rank = |index: &usize| (self.deliveries[*index].notice.is_update, self.deliveries[*index].failures);
+        let index = self.ready_indices().filter(|index| self.due_at(*index) <= now).min_by_key(rank)?;
+        self.deliveries[index].sending = true;
 
         // A resolved notice that is waiting behind a page also shows that the page's problem has ended.
-        let notice = self.all[at].notice.clone();
-        let mut later = self.all[at + 1..].iter().filter(|later| later.is_same_alert(&notice));
+        let notice = self.deliveries[index].notice.clone();
+        let mut later = self.deliveries[index + 1..].iter().filter(|later| later.is_same_alert(&notice));
         let over_ms = notice.over_ms.or_else(|| later.find_map(|later| later.notice.ended_ms));
-        let is_page = !self.all[at].is_refresh && !notice.is_update && notice.ended_ms.is_none();
+        let is_page = !self.deliveries[index].is_refresh && !notice.is_update && notice.ended_ms.is_none();
         Some(Notice { over_ms: over_ms.filter(|_| is_page), ..notice })
     }
 
     /// Records in the waiting pages on `topic` when their problem ended, so that a late delivery says so.
     pub(super) fn mark_problem_ended(&mut self, topic: &Topic, ended_ms: u64) {
-        for Delivery { notice, .. } in &mut self.all {
+        for Delivery { notice, .. } in &mut self.deliveries {
             if notice.topic == *topic && notice.ended_ms.is_none() {
                 notice.over_ms.get_or_insert(ended_ms);
             }
@@ -205,7 +227,9 @@ impl DeliveryQueue {
 
     /// Records the result of sending `notice`: removes its delivery, schedules a retry, or gives up.
     pub fn record_attempt(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), DeliveryError>) {
-        let Some(at) = self.all.iter().position(|old| old.sending && old.is_same_alert(notice)) else { return };
+        let Some(index) = self.deliveries.iter().position(|old| old.sending && old.is_same_alert(notice)) else {
+            return;
+        };
         let destination = notice.destination;
         let cause = &notice.topic.cause;
         let subject = notice.topic.subject_or_node();
@@ -216,18 +240,18 @@ impl DeliveryQueue {
         };
         let pause = if let RetryAdvice::After(pause) = retry { pause } else { Duration::ZERO };
         if !pause.is_zero() {
-            let until = self.paused.entry(destination).or_default();
+            let until = self.paused_until.entry(destination).or_default();
             *until = (*until).max(now + pause);
         }
 
         let has_successor =
-            self.all[at + 1..].iter().any(|later| later.is_same_alert(notice) && !later.notice.is_update);
-        let delivery = &mut self.all[at];
+            self.deliveries[index + 1..].iter().any(|later| later.is_same_alert(notice) && !later.notice.is_update);
+        let delivery = &mut self.deliveries[index];
         delivery.rejections = if retry == RetryAdvice::Rejected { delivery.rejections + 1 } else { 0 };
-        match result.map_err(|failure| failure.why) {
+        match result.map_err(|failure| failure.reason) {
             Ok(()) => {
-                let done = self.all.remove(at);
-                self.drop_overtaken(at, notice);
+                let done = self.deliveries.remove(index);
+                self.drop_overtaken(index, notice);
                 if done.error.is_some() {
                     info!(cause, subject, %destination, "page delivered after a retry");
                 }
@@ -237,22 +261,17 @@ impl DeliveryQueue {
             }
             Err(error) if delivery.is_refresh => {
                 warn!(cause, subject, error, %destination, "cannot repeat an alert to Alertmanager");
-                self.all.remove(at);
+                self.deliveries.remove(index);
             }
-            Err(_) if notice.is_update && has_successor => drop(self.all.remove(at)),
+            Err(_) if notice.is_update && has_successor => drop(self.deliveries.remove(index)),
             Err(error) if wall_ms.saturating_sub(delivery.queued_ms) >= GIVE_UP_MS => {
-                log_dropped(&self.all.remove(at), &format!("it has failed for 7 days: {error}"));
+                log_dropped(&self.deliveries.remove(index), &format!("it has failed for 7 days: {error}"));
             }
             Err(error) if delivery.rejections > REJECTED_WAITS.len() || (delivery.rejections > 0 && has_successor) => {
-                log_dropped(&self.all.remove(at), &format!("the destination rejects it: {error}"));
+                log_dropped(&self.deliveries.remove(index), &format!("the destination rejects it: {error}"));
             }
             Err(error) => {
-                let (waits, step) = match destination {
-                    _ if delivery.rejections > 0 => (REJECTED_WAITS, delivery.rejections - 1),
-                    Destination::Program => (COMMAND_WAITS, delivery.failures),
-                    _ => (HTTP_WAITS, delivery.failures),
-                };
-                let wait = waits[step.min(waits.len() - 1)].max(pause.as_secs());
+                let wait = delivery.retry_wait_seconds(destination).max(pause.as_secs());
                 warn!(cause, subject, %destination, error, again_in_s = wait, "page delivery failed; will retry");
                 delivery.failures += 1;
                 delivery.due = now + Duration::from_secs(wait);
@@ -263,31 +282,33 @@ impl DeliveryQueue {
     }
 
     /// Drops the older notices about the subject of `delivered` which say that a problem has ended, because a person
-    /// must not read them after a newer message. `at` was the index of `delivered`.
-    fn drop_overtaken(&mut self, at: usize, delivered: &Notice) {
+    /// must not read them after a newer message. `index` is where `delivered` was in the queue.
+    fn drop_overtaken(&mut self, index: usize, delivered: &Notice) {
         let is_outdated = |old: &mut Delivery| {
             let is_over = old.notice.ended_ms.or(old.notice.over_ms).is_some();
             is_over && !old.sending && old.is_same_subject(delivered) && !delivered.destination.tracks_alerts()
         };
-        for old in self.all.extract_if(..at, is_outdated) {
+        for old in self.deliveries.extract_if(..index, is_outdated) {
             log_dropped(&old, "the destination rejected it, and has taken a newer one");
         }
     }
 
     /// Retries this destination's queued notices at once, because a test page has just reached it.
     pub(super) fn resume_destination(&mut self, destination: Destination) {
-        self.paused.remove(&destination);
+        self.paused_until.remove(&destination);
         self.retry_now(destination);
     }
 
     /// Makes all deliveries to this destination due now.
     fn retry_now(&mut self, destination: Destination) {
-        let waiting = self.all.iter_mut().filter(|delivery| delivery.notice.destination == destination);
+        let waiting = self.deliveries.iter_mut().filter(|delivery| delivery.notice.destination == destination);
         waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
     }
 
     pub(super) fn retain_destinations(&mut self, destinations: &[Destination]) {
-        for removed in self.all.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination)) {
+        for removed in
+            self.deliveries.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination))
+        {
             log_dropped(&removed, "its destination is no longer configured");
         }
     }
@@ -301,15 +322,19 @@ impl DeliveryQueue {
             && destinations.iter().all(|destination| self.deliveries_to(*destination).any(is_stuck))
     }
 
-    /// The backlog of every destination that has a failed delivery.
+    /// The backlog of every destination that has a failed delivery, described by its oldest notice. A notice that waits
+    /// for several destinations counts once in the total.
     pub(super) fn undelivered(&self) -> UndeliveredPages {
-        let failing = self.all.iter().filter_map(|old| Some((old.notice.destination, old.error.as_ref()?)));
-        let mut ids = BTreeSet::new();
+        let errors =
+            self.deliveries.iter().filter_map(|delivery| Some((delivery.notice.destination, delivery.error.as_ref()?)));
+        let last_errors: BTreeMap<_, _> = errors.collect();
+
+        let mut notice_ids = BTreeSet::new();
         let mut destinations = Vec::new();
-        for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
-            let waiting: Vec<_> = self.deliveries_to(destination).filter(|old| !old.is_refresh).collect();
-            ids.extend(waiting.iter().map(|old| old.notice.id));
-            destinations.extend(waiting.iter().min_by_key(|old| old.queued_ms).map(|oldest| PageBacklog {
+        for (destination, error) in last_errors {
+            let waiting: Vec<_> = self.deliveries_to(destination).filter(|delivery| !delivery.is_refresh).collect();
+            notice_ids.extend(waiting.iter().map(|delivery| delivery.notice.id));
+            destinations.extend(waiting.iter().min_by_key(|delivery| delivery.queued_ms).map(|oldest| PageBacklog {
                 destination: destination.to_string(),
                 count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
                 since: format_rfc3339(oldest.queued_ms / 1000 * 1000),
@@ -318,18 +343,18 @@ impl DeliveryQueue {
                 error: oldest.error.as_ref().unwrap_or(error).clone(),
             }));
         }
-        UndeliveredPages { count: u32::try_from(ids.len()).unwrap_or(u32::MAX), destinations }
+        UndeliveredPages { count: u32::try_from(notice_ids.len()).unwrap_or(u32::MAX), destinations }
     }
 
     pub(super) fn deliveries_to_save(&self) -> Vec<Delivery> {
-        self.all.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
+        self.deliveries.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
     }
 
     /// Puts the deliveries that the previous warden saved at the front of the queue.
     pub(super) fn restore(&mut self, saved: Vec<Delivery>) {
         let (sending, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.all).into_iter().partition(|new| new.sending);
-        self.all = sending;
+            std::mem::take(&mut self.deliveries).into_iter().partition(|new| new.sending);
+        self.deliveries = sending;
         for delivery in saved.into_iter().take(Destination::all().count() * MAX_WAITING).chain(waiting) {
             self.last_id = self.last_id.max(delivery.notice.id);
             self.add(delivery);

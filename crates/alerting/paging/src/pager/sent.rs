@@ -51,7 +51,7 @@ impl SentAlerts {
 
     /// Records a page, and returns it as it is sent. A page on an open topic continues that alert, unless it is about a
     /// later outage.
-    pub(super) fn raise(&mut self, now: Timestamp, mut page: PageMessage) -> PageMessage {
+    pub(super) fn record_page(&mut self, now: Timestamp, mut page: PageMessage) -> PageMessage {
         if let Some(open) = self.find_open(&page.topic) {
             let is_later = open.outage_since_ms().zip(page.outage_since_ms()).is_some_and(|(old, new)| old < new);
             if !is_later {

@@ -25,6 +25,7 @@ const VERSION: u32 = 1;
 const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 
+/// The content of the file that keeps open alerts, undelivered notices and the alerter's memory across restarts.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spool {
     version: u32,
@@ -133,13 +134,13 @@ pub(super) async fn load_and_keep_saved(
     let loaded = tokio::task::spawn_blocking(move || files.iter().find_map(|path| load(path))).await.ok().flatten();
     pager.send(PagerEvent::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
 
-    let mut failing = false;
+    let mut is_failing = false;
     loop {
         let is_closed = tokio::select! {
             changed = contents.changed() => changed.is_err(),
-            () = tokio::time::sleep(WRITE_RETRY), if failing => false,
+            () = tokio::time::sleep(WRITE_RETRY), if is_failing => false,
         };
-        if is_closed && !failing {
+        if is_closed && !is_failing {
             return;
         }
 
@@ -150,14 +151,14 @@ pub(super) async fn load_and_keep_saved(
             .await
             .unwrap_or_else(|error| Err(error.into()));
 
-        match (&written, failing) {
+        match (&written, is_failing) {
             (Err(error), false) => {
                 error!(%error, "cannot write {}; pages are still sent, but a stop or a reboot would lose undelivered ones", file.display());
             }
             (Ok(()), true) => info!("the page spool can be written again"),
             _ => {}
         }
-        failing = written.is_err();
+        is_failing = written.is_err();
         if is_closed {
             return;
         }

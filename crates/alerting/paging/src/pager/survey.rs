@@ -5,7 +5,7 @@ use crate::courier::PageRoutes;
 use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
-use zeta_bft_alerter::{DiskUse, NodeFacts};
+use zeta_bft_alerter::{DiskDependencies, NodeFacts};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
@@ -21,7 +21,7 @@ pub struct NodeSurvey {
     pub overview: NodeOverview,
     /// Whether the problems outside the core have been collected at least once.
     pub is_complete: bool,
-    pub disks: Option<DiskUse>,
+    pub disks: Option<DiskDependencies>,
 }
 
 impl NodeSurvey {
@@ -36,15 +36,16 @@ impl NodeSurvey {
         let problems = &self.overview.problems;
         let is_starting =
             problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.subject.is_none());
-        let unchecked = sent.open_pages().map(|open| &open.topic).filter(|topic| !self.is_ruled_out(topic, reports));
+        let unchecked =
+            sent.open_pages().map(|open| &open.topic).filter(|topic| !self.is_warning_ruled_out(topic, reports));
         let has_outage = sent.open_pages().any(|open| open.text.outage.is_some());
 
         NodeFacts {
-            listed: problems.iter().filter_map(Problem::to_listed).collect(),
+            listed_problems: problems.iter().filter_map(Problem::to_listed_problem).collect(),
             is_starting: is_starting || !self.is_complete,
-            has_severities: routes.severities,
-            turned_off: self.turned_off_personas().map(str::to_owned).collect(),
-            unchecked: unchecked.cloned().collect(),
+            has_severities: routes.has_severities,
+            turned_off_personas: self.turned_off_personas().map(str::to_owned).collect(),
+            unchecked_warnings: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
             diagnoses: sent.diagnosis_digests(),
             disks: self.disks.clone(),
@@ -60,13 +61,15 @@ impl NodeSurvey {
     }
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
-    fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, WarningReports>>) -> bool {
+    fn is_warning_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, WarningReports>>) -> bool {
         let Some(cause) = topic.known_cause() else { return true };
         if PageCause::NODE_WARNINGS.contains(&cause) {
-            let Some(node_reports) = reports.and_then(|all| all.get(WarningReports::NODE)) else { return false };
+            let Some(node_reports) = reports.and_then(|by_subject| by_subject.get(WarningReports::NODE)) else {
+                return false;
+            };
             return match &topic.reason {
-                Some(key) => node_reports.has_ended(cause, key),
-                None => node_reports.have_all_ended(cause),
+                Some(key) => node_reports.has_warning_ended(cause, key),
+                None => node_reports.have_all_warnings_ended(cause),
             };
         }
 
@@ -80,6 +83,6 @@ impl NodeSurvey {
             Some(name) => subject.name == *name,
             None => warnings::problem_kind(cause).is_node_warning() && subject.kind == KindName::K3s,
         });
-        sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_ended(cause, key))
+        sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_warning_ended(cause, key))
     }
 }

@@ -19,14 +19,15 @@ pub enum TestKind {
     Digest,
 }
 
-/// Sends to all destinations at once. Nothing is retried.
+/// Sends a test page or digest to all its destinations at once, and replies with each one's result. Nothing is retried.
+/// The pager learns which destinations were reached, so that it can retry their queued notices.
 pub(super) async fn send(
     test: TestKind,
     pager: Pager,
     courier: Courier,
     warden: impl WardenLink,
     routes: PageRoutes,
-    answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
+    reply: oneshot::Sender<Result<Vec<PageResult>, String>>,
 ) {
     let now_ms = clock::unix_ms();
     let page = |to| Notice::one_off(to, TEST_CAUSE, "test page from `zeta-bft test-page`; no action is needed", now_ms);
@@ -46,7 +47,7 @@ pub(super) async fn send(
     let mut results = Vec::new();
     for (destination, attempt) in attempts {
         let error =
-            attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.why);
+            attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.reason);
         match &error {
             Some(error) => warn!(%destination, error, "test page failed"),
             None => pager.send(PagerEvent::Reachable(destination)),
@@ -54,5 +55,5 @@ pub(super) async fn send(
         results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
     }
 
-    let _ = answer.send(Ok(results));
+    let _ = reply.send(Ok(results));
 }

@@ -37,13 +37,13 @@ fn resolved(cause: &str) -> PageMessage {
 fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
     let mut sent = SentAlerts::default();
     let mut queue = DeliveryQueue::default();
-    let raised = sent.raise(at(0), PageMessage { started_ms: 7, ..page("a") });
+    let raised = sent.record_page(at(0), PageMessage { started_ms: 7, ..page("a") });
     assert_eq!([299, 300, 301].map(|second| sent.take_refreshes(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
     let notice = queue.take_due(at(300)).unwrap();
     assert_eq!((notice.destination, notice.started_ms, queue.deliveries_to_save().len()), (Alertmanager(0), 7, 0));
     queue.record_attempt(at(300), 0, &notice, Err("down".into()));
-    assert_eq!((queue.undelivered().count, queue.next_attempt()), (0, None));
+    assert_eq!((queue.undelivered().count, queue.next_attempt_time()), (0, None));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
     queue.push(0, &page("a"), &[Webhook, Program]);
     let mut webhook = Vec::new();
     let mut command = 0;
-    while let Some(now) = queue.next_attempt() {
+    while let Some(now) = queue.next_attempt_time() {
         let notice = queue.take_due(now).unwrap();
         let second = now.saturating_since(Timestamp::ZERO).as_secs();
         let dead = notice.destination == Webhook;
@@ -80,7 +80,7 @@ fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
 }
 
 fn rejected() -> Result<(), DeliveryError> {
-    Err(DeliveryError { why: "HTTP 404".into(), retry: RetryAdvice::Rejected })
+    Err(DeliveryError { reason: "HTTP 404".into(), retry: RetryAdvice::Rejected })
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_fo
     let mut queue = DeliveryQueue::default();
     let mut attempts = Vec::new();
     queue.push(0, &page("a"), &[Webhook]);
-    while let Some(now) = queue.next_attempt() {
+    while let Some(now) = queue.next_attempt_time() {
         assert_eq!(queue.undelivered().count, u32::from(!attempts.is_empty()));
         let notice = queue.take_due(now).unwrap();
         let second = now.saturating_since(Timestamp::ZERO).as_secs();
@@ -120,7 +120,7 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
     queue.record_attempt(at(0), 0, &notice, Err(DeliveryError::from_line("[retry-after 90] HTTP 429")));
     queue.push(0, &page("b"), &[Webhook, Program]);
     assert_eq!(queue.take_due(at(1)).unwrap().destination, Program);
-    assert_eq!((queue.take_due(at(89)), queue.next_attempt()), (None, Some(at(90))));
+    assert_eq!((queue.take_due(at(89)), queue.next_attempt_time()), (None, Some(at(90))));
     queue.resume_destination(Webhook);
     assert!(queue.take_due(at(2)).is_some());
 }
@@ -128,14 +128,14 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
 #[test]
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
     let mut sent = SentAlerts::default();
-    let topic = sent.raise(at(0), page("a")).topic;
+    let topic = sent.record_page(at(0), page("a")).topic;
     let end = sent.resolve(at(0), &topic, 5, None).unwrap();
     let repeats: Vec<_> =
         (0..2000).filter(|second| sent.take_refreshes(at(*second)) == std::slice::from_ref(&end)).collect();
     assert_eq!((&repeats[..7], repeats.last()), (&[2, 4, 8, 16, 32, 64, 124][..], Some(&844)));
-    sent.raise(at(2000), page("a"));
+    sent.record_page(at(2000), page("a"));
     sent.resolve(at(2001), &topic, 5, None);
-    let again = sent.raise(at(2002), page("a"));
+    let again = sent.record_page(at(2002), page("a"));
     assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| sent.take_refreshes(at(second)))), [again]);
 }
 
@@ -143,7 +143,7 @@ fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns(
 fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
     let mut heartbeat = HeartbeatSchedule::default();
     let interval = Some(Duration::from_secs(60));
-    assert!(!heartbeat.take_due(at(0), None));
+    assert!(!heartbeat.try_start(at(0), None));
     let failed = |line| HeartbeatOutcome::Failed(DeliveryError::from_line(line));
     let outcomes = [
         HeartbeatOutcome::Withheld("w"),
@@ -155,7 +155,7 @@ fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
     ];
     let starts = outcomes.map(|outcome| {
         let now = heartbeat.next_due(interval).unwrap();
-        assert!(heartbeat.take_due(now, interval) && !heartbeat.take_due(now + HOUR, interval));
+        assert!(heartbeat.try_start(now, interval) && !heartbeat.try_start(now + HOUR, interval));
         heartbeat.record_outcome(now, 0, outcome);
         (now, heartbeat.backlog().is_some())
     });
@@ -226,7 +226,7 @@ fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
 
     let first = queue.take_due(at(0)).unwrap();
     assert_eq!((first.is_update, &first.diagnosis), (false, &None));
-    queue.record_attempt(at(0), 0, &first, Err(DeliveryError { why: "404".into(), retry: RetryAdvice::Rejected }));
+    queue.record_attempt(at(0), 0, &first, Err(DeliveryError { reason: "404".into(), retry: RetryAdvice::Rejected }));
     assert_eq!(queue.take_due(at(1)), None);
     assert_eq!(queue.take_due(at(10)).unwrap(), first);
     queue.record_attempt(at(10), 0, &first, Ok(()));

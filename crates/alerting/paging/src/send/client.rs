@@ -62,7 +62,7 @@ pub(super) async fn send(
     let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     let request = request.body(body).map_err(|error| format!("invalid request: {error}"))?;
 
-    let tls = if url.tls { Some(tls_connector(ca)?) } else { None };
+    let tls = if url.is_https { Some(tls_connector(ca)?) } else { None };
     let tcp = connect(&url.host, url.port).await.map_err(|error| format!("cannot connect: {error}"))?;
     let connection = match tls {
         None => HttpConnection::open(tcp, MAX_HEAD).await,
@@ -81,7 +81,7 @@ pub(super) async fn send(
     let (head, body) = connection.send(request).await.map_err(invalid)?.into_parts();
 
     let needs_body = is_heartbeat || head.status == StatusCode::TOO_MANY_REQUESTS;
-    let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.0 } else { Vec::new() };
+    let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.bytes } else { Vec::new() };
     check_response(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)
 }
 
@@ -98,19 +98,21 @@ pub(super) fn check_response(status: StatusCode, retry_after: Option<&str>, body
         404 | 405 | 410 => "; check the URL's path",
         _ => "",
     };
+    // Request Timeout, Too Early and Too Many Requests.
+    let is_transient = [408, 425, 429].contains(&status.as_u16());
     let retry = match requested_pause(retry_after, body) {
         Some(pause) => RetryAdvice::After(pause),
-        None if status.is_client_error() && ![408, 425, 429].contains(&status.as_u16()) => RetryAdvice::Rejected,
+        None if status.is_client_error() && !is_transient => RetryAdvice::Rejected,
         None => RetryAdvice::Soon,
     };
-    Err(DeliveryError { why: format!("HTTP {status}{advice}"), retry })
+    Err(DeliveryError { reason: format!("HTTP {status}{advice}"), retry })
 }
 
 /// The retry delay that the server asks for, rounded up to whole seconds. It comes from a Discord or Telegram body, or
 /// else from the `Retry-After` header (RFC 9110). Discord's header can be in milliseconds, for a URL without a version.
 fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
-    let until = |date: &str| {
+    let time_until = |date: &str| {
         let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
         Some(Duration::from_secs(
             u64::try_from(at.as_second()).ok()?.saturating_sub(clock::since_unix_epoch().as_secs()),
@@ -118,7 +120,7 @@ fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     };
     let in_header = header.and_then(|value| match value.parse::<f64>() {
         Ok(number) => seconds(number),
-        Err(_) => until(value),
+        Err(_) => time_until(value),
     });
 
     let json: Value = serde_json::from_slice(body).unwrap_or_default();

@@ -10,13 +10,15 @@ use zeta_bft_backend::page::{CommandSettings, Page};
 use zeta_bft_host::output_tail::OutputTail;
 use zeta_bft_host::paths::Paths;
 
+/// Runs the page command once, with the details of `notice` in its environment. It fails unless the command exits with
+/// status 0 within its time limit.
 pub(super) async fn run(
     settings: &CommandSettings,
     paths: &Paths,
     origin: PageOrigin<'_>,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
-    let page = Page { text: notice.full_text(), ..notice.to_page() };
+    let page = Page { text: notice.full_text(), ..notice.to_legacy_page() };
     let mut command = page.command(settings).ok_or("the page command is empty")?;
     command.env("ZETA_BFT_PAGE_NODE", origin.node);
     command.env("ZETA_BFT_PAGE_KEY", problem_key(origin, &notice.topic));
@@ -34,7 +36,7 @@ pub(super) async fn run(
     match tokio::time::timeout(settings.limit, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(DeliveryError {
-            why: format!("the page command failed: {status}"),
+            reason: format!("the page command failed: {status}"),
             retry: retry_advice(&output.finish().await),
         }),
         Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}").into()),

@@ -20,7 +20,7 @@ pub(super) struct SecretFile {
 impl SecretFile {
     /// Locates a destination's secret file. `kind` is `url` or `token`.
     pub(super) fn new(paths: &Paths, destination: Destination, kind: &str) -> Self {
-        let name = format!("page-{}-{kind}", destination.key());
+        let name = format!("page-{}-{kind}", destination.config_key());
         let source = paths.keys().join(&name);
         let readable = match std::env::var_os("CREDENTIALS_DIRECTORY") {
             Some(directory) if ServiceManager::for_paths(paths) == ServiceManager::Systemd => {

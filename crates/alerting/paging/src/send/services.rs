@@ -78,10 +78,12 @@ pub(super) fn build_request(
             headers.extend([("priority", priority.into()), ("tags", tag.into())]);
 
             // ntfy needs a message, so a notice of one line has no title.
-            let (title, message) = match notice.text.split_once('\n') {
-                _ if notice.is_digest() => (notice.text.lines().next(), notice.text.as_str()),
-                Some((first, rest)) => (Some(first), rest),
-                None => (None, notice.text.as_str()),
+            let (title, message) = if notice.is_digest() {
+                (notice.text.lines().next(), notice.text.as_str())
+            } else if let Some((first_line, rest)) = notice.text.split_once('\n') {
+                (Some(first_line), rest)
+            } else {
+                (None, notice.text.as_str())
             };
             headers.extend(title.map(|title| ("title", ntfy_title(title))));
             RequestBody::Text(fit_lines(message, NTFY_TEXT))
@@ -123,6 +125,8 @@ pub fn alertmanager_body(origin: PageOrigin<'_>, notice: &Notice) -> Value {
     all.map(|(update, severity)| alertmanager_alert(origin, notice, update, severity)).collect()
 }
 
+/// Builds one alert for Alertmanager's API. `update` is the number of earlier pages on its topic. It becomes a label,
+/// so that Alertmanager takes each page with news for a new alert.
 fn alertmanager_alert(origin: PageOrigin<'_>, notice: &Notice, update: usize, severity: &str) -> Value {
     let topic = &notice.topic;
     let mut labels = json!({
@@ -202,6 +206,7 @@ fn discord_body(notice: &Notice) -> Value {
     json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
 }
 
+/// Makes `text` safe inside a Markdown code block: it can neither end the block nor mention everyone.
 fn for_code_block(text: &str) -> String {
     without_broadcasts(text).replace('`', "'")
 }
@@ -278,23 +283,23 @@ pub fn digest_fits(destination: Destination, text: &str) -> bool {
     }
 }
 
-/// Fits lines into `max` bytes. The longest is cut first, so that the steps at the end stay.
-fn fit_lines(text: &str, max: usize) -> String {
+/// Fits lines into `max_bytes` bytes. The longest is cut first, so that the steps at the end stay.
+fn fit_lines(text: &str, max_bytes: usize) -> String {
     let mut lines: Vec<_> = text.split('\n').map(str::to_owned).collect();
     for _ in 0..lines.len() {
-        let surplus = lines.join("\n").len().saturating_sub(max);
+        let surplus = lines.join("\n").len().saturating_sub(max_bytes);
         let longest = lines.iter_mut().max_by_key(|line| line.len()).expect("a text has a line");
         *longest = truncate(longest, longest.len().saturating_sub(surplus).max(MIN_LINE));
     }
-    truncate(&lines.join("\n"), max)
+    truncate(&lines.join("\n"), max_bytes)
 }
 
-/// Truncates `text` to `max` bytes, ending with an ellipsis if it was cut.
-fn truncate(text: &str, max: usize) -> String {
-    if text.len() <= max {
+/// Truncates `text` to `max_bytes` bytes, ending with an ellipsis if it was cut.
+fn truncate(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
         return text.to_owned();
     }
-    let end = (0..=max - '…'.len_utf8()).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    let end = (0..=max_bytes - '…'.len_utf8()).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
     format!("{}…", &text[..end])
 }
 

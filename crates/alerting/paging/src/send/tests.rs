@@ -163,7 +163,7 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
     let retry = |status, header, body: &str| {
         let failure = check_response(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
         let received = DeliveryError::from_line(&failure.to_line());
-        assert_eq!(received.why, failure.why);
+        assert_eq!(received.reason, failure.reason);
         Some(received.retry)
     };
 

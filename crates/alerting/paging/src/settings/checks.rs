@@ -25,35 +25,35 @@ pub fn from_table(
 ) -> Result<PageSettings, ConfigError> {
     // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
     // backward compatibility.
-    let command_file = table.get(|p| &p.command).and_then(|argv| table.file_index(&argv.place));
-    let written_limit = table.get(|p| &p.limit).filter(|limit| table.file_index(&limit.place) >= command_file);
+    let command_file = table.get(|page| &page.command).and_then(|argv| table.file_index(&argv.location));
+    let written_limit = table.get(|page| &page.limit).filter(|limit| table.file_index(&limit.location) >= command_file);
     let has_limit = written_limit.is_some();
     let limit = duration_in_range(written_limit, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
 
-    let argv = table.get(|p| &p.command).map(|argv| argv.absolute_command()).transpose()?;
-    let command_resolved = match table.get(|p| &p.command_resolved) {
-        Some(at) if argv.is_none() => return at.refuse("`command_resolved` needs a `command`"),
-        written => written.is_some_and(|at| *at.value),
+    let argv = table.get(|page| &page.command).map(|argv| argv.to_absolute_argv()).transpose()?;
+    let command_resolved = match table.get(|page| &page.command_resolved) {
+        Some(key) if argv.is_none() => return key.refuse("`command_resolved` needs a `command`"),
+        written => written.is_some_and(|key| *key.value),
     };
-    let command_digest = match table.get(|p| &p.command_digest) {
-        Some(at) if argv.is_none() => return at.refuse("`command_digest` needs a `command`"),
-        written => written.is_some_and(|at| *at.value),
+    let command_digest = match table.get(|page| &page.command_digest) {
+        Some(key) if argv.is_none() => return key.refuse("`command_digest` needs a `command`"),
+        written => written.is_some_and(|key| *key.value),
     };
-    let ca = match table.get(|p| &p.ca) {
-        Some(at) if !at.value.starts_with('/') => return at.refuse("`ca` must be the absolute path of a PEM file"),
-        written => written.map(|at| PathBuf::from(at.value)),
+    let ca = match table.get(|page| &page.ca) {
+        Some(key) if !key.value.starts_with('/') => return key.refuse("`ca` must be the absolute path of a PEM file"),
+        written => written.map(|key| PathBuf::from(key.value)),
     };
 
     let addresses = parse_addresses(table)?;
-    let webhook_digest = match table.get(|p| &p.webhook_digest) {
-        Some(at) if !addresses.contains_key(&Destination::Webhook) => {
-            return at.refuse("`webhook_digest` needs a `webhook`");
+    let webhook_digest = match table.get(|page| &page.webhook_digest) {
+        Some(key) if !addresses.contains_key(&Destination::Webhook) => {
+            return key.refuse("`webhook_digest` needs a `webhook`");
         }
-        written => written.is_some_and(|at| *at.value),
+        written => written.is_some_and(|key| *key.value),
     };
     let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
-    let interval = match table.get(|p| &p.heartbeat_interval) {
-        Some(at) if !has_heartbeat => return at.refuse("`heartbeat_interval` needs a `heartbeat`"),
+    let interval = match table.get(|page| &page.heartbeat_interval) {
+        Some(key) if !has_heartbeat => return key.refuse("`heartbeat_interval` needs a `heartbeat`"),
         written => duration_in_range(written, HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?,
     };
     if addresses.is_empty() && argv.is_none() {
@@ -64,13 +64,13 @@ pub fn from_table(
         addresses,
         heartbeat_interval: has_heartbeat.then_some(interval),
         ca,
-        http_limit: if has_limit { limit } else { HTTP_LIMIT },
+        http_timeout: if has_limit { limit } else { HTTP_LIMIT },
         command: argv.map(|argv| CommandSettings { argv, limit }),
-        command_resolved,
-        severities,
+        runs_command_when_resolved: command_resolved,
+        has_severities: severities,
         digest_time: None,
-        webhook_digest,
-        command_digest,
+        sends_digest_to_webhook: webhook_digest,
+        sends_digest_to_command: command_digest,
     })
 }
 
@@ -80,8 +80,9 @@ pub fn parse_digest_time(written: &Located<'_, String>) -> Result<Time, ConfigEr
     parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\""))
 }
 
+/// Lists the keys that configure a destination, for an error message: "`a`, `b` or `c`".
 fn destination_keys() -> String {
-    let mut keys: Vec<_> = Destination::all().map(|destination| format!("`{}`", destination.key())).collect();
+    let mut keys: Vec<_> = Destination::all().map(|destination| format!("`{}`", destination.config_key())).collect();
     keys.dedup();
 
     let last = keys.pop().unwrap_or_default();
@@ -92,15 +93,15 @@ fn parse_addresses(
     table: &MergedTable<&PageFragment>,
 ) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
     let mut addresses = match table.get(|page| &page.alertmanager) {
-        Some(at) => parse_alertmanagers(at.value.as_slice(), &at.place)?,
+        Some(key) => parse_alertmanagers(key.value.as_slice(), &key.location)?,
         None => BTreeMap::new(),
     };
 
     for destination in Destination::all() {
         let address = match table.last_value(|page| page.url(destination)) {
             None => continue,
-            Some(at) if at.value == SECRET => DestinationAddress::Secret { line: 0, lines: 1 },
-            Some(at) => parse_public_address(destination, at.value, &at.place)?,
+            Some(key) if key.value == SECRET => DestinationAddress::Secret { line: 0, lines: 1 },
+            Some(key) => parse_public_address(destination, key.value, &key.location)?,
         };
         addresses.insert(destination, address);
     }
@@ -140,7 +141,7 @@ fn parse_public_address(
     text: &str,
     place: &SourceLocation,
 ) -> Result<DestinationAddress, ConfigError> {
-    let key = destination.key();
+    let key = destination.config_key();
     let problem = match Url::parse(text) {
         Ok(url) if url.login.is_none() && !destination.has_secret_url() => return Ok(DestinationAddress::Public(url)),
         Ok(url) => format!(

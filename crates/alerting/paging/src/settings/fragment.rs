@@ -43,6 +43,7 @@ impl PageFragment {
     }
 }
 
+/// One URL, or a list of them.
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "expected a URL or a list of URLs")]
 pub(super) enum Urls {

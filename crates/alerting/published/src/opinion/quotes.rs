@@ -18,7 +18,7 @@ const ESCAPES: [(&str, &str); 5] =
 pub(super) struct NormalisedEvidence {
     text: String,
     /// The offset in `text` of each original line.
-    starts: Vec<usize>,
+    line_starts: Vec<usize>,
 }
 
 pub(super) struct QuoteMatch {
@@ -39,10 +39,11 @@ impl NormalisedEvidence {
                 text.push(' ');
             }
         }
-        Self { text, starts }
+        Self { text, line_starts: starts }
     }
 
-    /// Finds the first occurrence of `quote`, preferably outside the headings.
+    /// Finds the first occurrence of `quote`, preferably outside the headings. The match is trivial if the quote has
+    /// too few meaningful letters, or occurs only in headings.
     pub(super) fn find(&self, quote: &str) -> Option<QuoteMatch> {
         let quote = normalise(quote);
         let first = self.text.find(&quote)?;
@@ -52,24 +53,28 @@ impl NormalisedEvidence {
         }
 
         let mut offsets = self.text.match_indices(&quote).map(|(offset, _)| offset);
-        let in_content = offsets.find(|offset| !self.is_heading(*offset) || !self.is_heading(offset + quote.len()));
+        let in_content =
+            offsets.find(|offset| !self.is_in_heading(*offset) || !self.is_in_heading(offset + quote.len()));
         match in_content {
             Some(offset) => Some(QuoteMatch { line: self.line_at(offset), is_substantial: true }),
             None => Some(trivial),
         }
     }
 
+    /// The number of the original line that contains `offset`, counted from 1.
     fn line_at(&self, offset: usize) -> usize {
-        self.starts.partition_point(|start| *start <= offset)
+        self.line_starts.partition_point(|start| *start <= offset)
     }
 
-    fn is_heading(&self, offset: usize) -> bool {
-        self.starts[..self.line_at(offset)].last().is_some_and(|start| self.text[*start..].starts_with(HEADING_MARK))
+    fn is_in_heading(&self, offset: usize) -> bool {
+        self.line_starts[..self.line_at(offset)]
+            .last()
+            .is_some_and(|start| self.text[*start..].starts_with(HEADING_MARK))
     }
 }
 
 /// Whether one quote contains the other.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub(super) fn either_contains_other(one: &str, other: &str) -> bool {
     let one = normalise(one);
     let other = normalise(other);
     one.contains(&other) || other.contains(&one)
@@ -79,6 +84,7 @@ pub(super) fn unescape(text: &str) -> String {
     ESCAPES.iter().fold(text.to_owned(), |text, (escape, character)| text.replace(escape, character))
 }
 
+/// Removes escapes and backslashes from `text`, and reduces each run of white space to one space.
 fn normalise(text: &str) -> String {
     let bare = unescape(text).replace(r"\n", " ").replace(r"\t", " ").replace('\\', "");
     bare.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -3,7 +3,7 @@
 //! A model's text always stands in quotation marks that it cannot close, after the model's name. It is sanitised here
 //! even though it was when it was checked, because it may since have passed through a faulty agent.
 
-use super::{Diagnosis, KEPT_QUOTES, ModelReply, Opinion, quote_same_evidence};
+use super::{Diagnosis, KEPT_QUOTES, ModelReply, Opinion, do_all_quote_same_evidence};
 use std::fmt;
 use zeta_bft_untrusted::{escape_field_separator, safe_line, safe_quote};
 
@@ -29,7 +29,7 @@ fn with_heading_and_footer(opinions: &[Opinion], answers: impl IntoIterator<Item
     let mut lines = vec![HEADING.to_owned()];
     lines.extend(answers);
 
-    if quote_same_evidence(opinions) {
+    if do_all_quote_same_evidence(opinions) {
         let diagnoses = opinions.iter().filter_map(|opinion| opinion.reply.diagnosis()).count();
         let models = if diagnoses == 2 { "Both" } else { "All" };
         lines.push(format!("{models} quote the same evidence"));

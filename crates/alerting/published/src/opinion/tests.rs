@@ -88,7 +88,7 @@ fn a_malformed_answer_is_dropped_without_being_repeated() {
 
 #[test]
 fn two_parts_of_one_line_are_the_same_evidence() {
-    let with = |other| quote_same_evidence(&[opinion(quoting(&["denies access"])), opinion(other)]);
+    let with = |other| do_all_quote_same_evidence(&[opinion(quoting(&["denies access"])), opinion(other)]);
     assert!(with(quoting(&["/srv/$HOME"])));
     assert!(!with(quoting(&["index out of range", "level=fatal"])));
     assert!(!with(ModelReply::Unknown));

@@ -10,6 +10,8 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, QuorumView, SubjectView};
 
+/// Counts the vendors, and the subjects and personas by their health. Personas that the configuration keeps stopped are
+/// left out.
 pub(crate) fn count_subjects(view: &QuorumView, problems: &[Problem]) -> Counts {
     let vendors: BTreeSet<_> = view.personas.iter().map(|agent| &agent.vendor).collect();
     let mut counts = Counts { vendors: saturating_u32(vendors.len()), ..Counts::default() };

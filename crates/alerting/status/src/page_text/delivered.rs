@@ -12,7 +12,7 @@ impl PageText {
     /// problem has just ended, and the page stays as it is.
     pub fn from_response(queued: Self, response: &FaultResponse, now_ms: u64) -> Self {
         let is_only_noticed = queued.is_only_noticed;
-        let Some(observed) = &response.observed else {
+        let Some(observed) = &response.observed_outage else {
             let has_step = response.next_step.text().is_some();
             return if has_step {
                 Self { fields: response_fields(response, &[], is_only_noticed, now_ms).collect(), ..queued }
@@ -21,34 +21,37 @@ impl PageText {
             };
         };
 
-        let (why, stated) = headline_reason(observed, &response.evidence);
+        let (why, labels_in_headline) = headline_reason(observed, &response.evidence);
         let has_start = queued.outage.as_ref().is_some_and(|outage| outage.since_ms.is_some());
-        let length = match response.span {
+        let length_suffix = match response.span {
             Some(span) if has_start && !is_only_noticed => span.headline_suffix(now_ms),
             _ => String::new(),
         };
 
-        let first = [
+        let leading_fields = [
             observed.is_up_again.then(|| PageField::new("Now", "up, but not long enough to count as recovered")),
             response.repair.as_ref().map(|repair| PageField::new(PageField::REPAIR, repair.replace(SEPARATOR, " "))),
             PageField::for_new_error(&observed.outage),
         ];
-        let fields =
-            first.into_iter().flatten().chain(response_fields(response, &stated, is_only_noticed, now_ms)).collect();
-        let headline = observed.outage.headline(&length, why.as_deref());
-        let parts = Some(headline_parts(observed, &response.evidence, &length, why));
+        let fields = leading_fields
+            .into_iter()
+            .flatten()
+            .chain(response_fields(response, &labels_in_headline, is_only_noticed, now_ms))
+            .collect();
+        let headline = observed.outage.headline(&length_suffix, why.as_deref());
+        let parts = Some(headline_parts(observed, &response.evidence, &length_suffix, why));
         Self { headline, fields, parts, ..queued }
     }
 }
 
 /// Splits the headline for a layout in lines, where the error and the missing votes are separate fields.
 ///
-/// `joined` is the result of [`headline_reason`]. It is used if there is no error to split off.
+/// `joined_reason` is the result of [`headline_reason`]. It is used if there is no error to split off.
 fn headline_parts(
     observed: &ObservedOutage,
     evidence: &FaultEvidence,
-    length: &str,
-    joined: Option<String>,
+    length_suffix: &str,
+    joined_reason: Option<String>,
 ) -> HeadlineParts {
     let label = LineLabel::for_quote(evidence.is_last_line).as_str();
     let error = evidence.error_line.as_deref().map(|line| PageField::new(label, untrusted::safe_quote(line)));
@@ -64,11 +67,11 @@ fn headline_parts(
         (HeadlineCause::Reported { is_tick }, Some(error)) => {
             (exit_text(evidence, *is_tick).or_else(|| observed.outage.why.clone()), vec![error])
         }
-        _ => (joined, Vec::new()),
+        _ => (joined_reason, Vec::new()),
     };
 
     fields.extend(observed.outage.missing_votes.iter().map(|agents| PageField::new("Votes", agents)));
-    HeadlineParts { state: format!("{}{length}", observed.outage.what), why, fields }
+    HeadlineParts { state: format!("{}{length_suffix}", observed.outage.what), why, fields }
 }
 
 /// Says how the process ended. `None` for a failed tick, which is not a crash and keeps its own field.
@@ -105,35 +108,35 @@ fn headline_reason(observed: &ObservedOutage, evidence: &FaultEvidence) -> (Opti
             let exit = exit_text(evidence, *is_tick);
             let settings_note = evidence.notes.settings.first().map(|note| untrusted::safe_line(&note.to_string()));
 
-            let mut stated = vec![label];
+            let mut labels_in_headline = vec![label];
             if exit.is_some() {
-                stated.push(LineLabel::Exit);
+                labels_in_headline.push(LineLabel::Exit);
             }
             if settings_note == evidence.error_line {
-                stated.push(LineLabel::Settings);
+                labels_in_headline.push(LineLabel::Settings);
             }
 
             let parts = exit.or_else(|| observed.outage.why.clone()).into_iter().chain(error);
-            (parts.reduce(|all, next| format!("{all}, {next}")), stated)
+            (parts.reduce(|all, next| format!("{all}, {next}")), labels_in_headline)
         }
     }
 }
 
-/// The response's lines as page fields, without those that the headline has `stated`.
+/// The response's lines as page fields, without those that the headline already states.
 ///
 /// Text from the subject or from a single agent is untrusted, so it is put in quotes.
 fn response_fields(
     response: &FaultResponse,
-    stated: &[LineLabel],
+    labels_in_headline: &[LineLabel],
     is_only_noticed: bool,
     now_ms: u64,
 ) -> impl Iterator<Item = PageField> {
-    let has_finding = matches!(response.observed, Some(ObservedOutage { cause: HeadlineCause::Finding(_), .. }));
+    let has_finding = matches!(response.observed_outage, Some(ObservedOutage { cause: HeadlineCause::Finding(_), .. }));
+    let quote_label = LineLabel::for_quote(response.evidence.is_last_line);
     let text = move |label| match label {
-        _ if stated.contains(&label) => None,
         // These describe a persona that works.
         LineLabel::Idle | LineLabel::Hint => None,
-        _ if label == LineLabel::for_quote(response.evidence.is_last_line) => {
+        LineLabel::Error | LineLabel::LastLine if label == quote_label => {
             response.evidence.error_line.as_deref().map(untrusted::safe_quote)
         }
         LineLabel::Check => response.line(label, now_ms).map(|text| untrusted::safe_quote(&text)),
@@ -142,7 +145,9 @@ fn response_fields(
         LineLabel::NextStep | LineLabel::WayBack => response.line(label, now_ms),
         _ => response.line(label, now_ms).map(|text| untrusted::escape_field_separator(&text)),
     };
-    LineLabel::ALL.iter().filter_map(move |&label| match label {
+
+    let labels = LineLabel::ALL.iter().copied().filter(move |label| !labels_in_headline.contains(label));
+    labels.filter_map(move |label| match label {
         LineLabel::Since => Some(PageField::start_time(is_only_noticed, text(label)?)),
         _ => Some(PageField::new(label.as_str(), text(label)?)),
     })

@@ -28,10 +28,11 @@ pub struct HeadlineParts {
     pub(super) fields: Vec<PageField>,
 }
 
+/// How a page is laid out in lines for one destination.
 #[derive(Clone, Copy)]
 pub struct PageLayout<'a> {
     /// What precedes the headline, such as the node's name.
-    pub start: &'a str,
+    pub headline_prefix: &'a str,
     pub cause: Option<PageCause>,
     pub is_reminder: bool,
     /// Whether the destination turns addresses into links. They are then broken, except in the steps.
@@ -55,13 +56,13 @@ impl PageLayout<'_> {
 
     /// Formats `headline` as a first line that stands alone. What does not fit is cut off.
     pub fn single_line(self, headline: &str) -> String {
-        truncate_with_ellipsis(&format!("{}{}", self.start, self.sanitize(headline)), MAX_FIRST_LINE_CHARS)
+        truncate_with_ellipsis(&format!("{}{}", self.headline_prefix, self.sanitize(headline)), MAX_FIRST_LINE_CHARS)
     }
 
     /// A resolved notice, which is one line of any length.
     pub fn resolved_line(self, text: &PageText) -> String {
         let fields = text.fields.iter().map(|field| format!(". {}", self.field_line(field)));
-        format!("{}{}{}", self.start, self.sanitize(&text.headline), fields.collect::<String>())
+        format!("{}{}{}", self.headline_prefix, self.sanitize(&text.headline), fields.collect::<String>())
     }
 
     /// The lines of the models' answers, which are stored as joined fields.
@@ -77,17 +78,19 @@ impl PageLayout<'_> {
 }
 
 impl PageText {
-    /// Lays the page out in lines, by the rules at the top of this module.
+    /// Lays the page out in lines for a phone: the headline with its error, the evidence, the repairs, the steps, and
+    /// the cause's name. Fields that would add nothing there are left out.
     pub fn lines(&self, layout: PageLayout<'_>) -> Vec<String> {
         let (headline, fields) = self.headline_and_fields(layout.cause);
-        let find = |label: &str| fields.iter().find(|field| field.label == label);
-        let error = find(LineLabel::Error.as_str()).or(find(LineLabel::LastLine.as_str()));
+        let find_field = |label: &str| fields.iter().find(|field| field.label == label);
+        let error = find_field(LineLabel::Error.as_str()).or(find_field(LineLabel::LastLine.as_str()));
         let has_why = self.parts.as_ref().is_some_and(|parts| parts.why.is_some());
         let (first, mut evidence) = first_line(layout, &headline, if has_why { ", " } else { ": " }, error);
 
         let mut steps = Vec::new();
         let mut last_steps = Vec::new();
-        let mut repairs = Vec::from_iter(repair_line(find(LineLabel::Tried.as_str()), find(PageField::REPAIR), layout));
+        let mut repairs =
+            Vec::from_iter(repair_line(find_field(LineLabel::Tried.as_str()), find_field(PageField::REPAIR), layout));
         for field in fields.iter().filter(|field| Some(*field) != error) {
             match (LineLabel::from_word(&field.label), field.label.as_str()) {
                 (Some(LineLabel::NextStep), _) => steps.extend(layout.step_lines(Some("Next"), &field.text)),
@@ -129,10 +132,12 @@ impl PageText {
     }
 }
 
+/// Whether the field `Action` says that a person must act, now or if the problem lasts.
 fn asks_for_person(action: &PageField) -> bool {
     [Attention::Needed, Attention::IfItLasts].iter().any(|attention| attention.text() == action.text)
 }
 
+/// One line with the repairs that were `tried`, if any, and the state of the `repair`.
 fn repair_line(tried: Option<&PageField>, repair: Option<&PageField>, layout: PageLayout<'_>) -> Option<String> {
     match (tried.filter(|tried| tried.text != response::NOTHING_TRIED), repair) {
         (Some(tried), Some(repair)) => Some(format!("{}; {}", layout.field_line(tried), layout.sanitize(&repair.text))),
@@ -140,7 +145,8 @@ fn repair_line(tried: Option<&PageField>, repair: Option<&PageField>, layout: Pa
     }
 }
 
-/// The first line, and the lines for what does not fit into it. `separator` precedes the error.
+/// Builds the first line from as much of the headline and the error as fits. Also returns the lines that go below it,
+/// with the rest of the headline and any error that was cut. `separator` precedes the error.
 fn first_line(
     layout: PageLayout<'_>,
     headline: &str,
@@ -148,7 +154,7 @@ fn first_line(
     error: Option<&PageField>,
 ) -> (String, Vec<String>) {
     let headline = layout.sanitize(headline);
-    let space = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(layout.start));
+    let max_chars = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(layout.headline_prefix));
     let quote = match error {
         Some(error) => {
             let kind = if error.label == LineLabel::LastLine.as_str() { "last line " } else { "" };
@@ -157,31 +163,31 @@ fn first_line(
         None => String::new(),
     };
 
-    let space_with_quote = space.saturating_sub(char_count(&quote).min(MIN_PREFIX_CHARS));
-    let (shown, rest) = split_at_clause(&headline, space_with_quote)
-        .or_else(|| split_at_clause(&headline, space))
-        .unwrap_or_else(|| split_at_word(&headline, space));
+    let max_chars_with_quote = max_chars.saturating_sub(char_count(&quote).min(MIN_PREFIX_CHARS));
+    let (shown, rest) = split_at_clause(&headline, max_chars_with_quote)
+        .or_else(|| split_at_clause(&headline, max_chars))
+        .unwrap_or_else(|| split_at_word(&headline, max_chars));
     let mut below = Vec::from_iter(rest.map(|rest| format!("Detail: {rest}")));
 
-    let mut first = format!("{}{shown}", layout.start);
-    let left = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(&first));
-    if char_count(&quote) <= left {
+    let mut first = format!("{}{shown}", layout.headline_prefix);
+    let chars_left = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(&first));
+    if char_count(&quote) <= chars_left {
         return (first + &quote, below);
     }
-    if left >= MIN_PREFIX_CHARS {
-        first += &format!("{}\"", truncate_with_ellipsis(&quote, left - 1));
+    if chars_left >= MIN_PREFIX_CHARS {
+        first += &format!("{}\"", truncate_with_ellipsis(&quote, chars_left - 1));
     }
     below.extend(error.map(|error| layout.field_line(error)));
     (first, below)
 }
 
-/// The longest run of whole clauses that has at most `max` characters, and the rest.
-fn split_at_clause(text: &str, max: usize) -> Option<(String, Option<String>)> {
-    if char_count(text) <= max {
+/// The longest run of whole clauses that has at most `max_chars` characters, and the rest.
+fn split_at_clause(text: &str, max_chars: usize) -> Option<(String, Option<String>)> {
+    if char_count(text) <= max_chars {
         return Some((text.to_owned(), None));
     }
 
-    let fits = |end: &usize| (MIN_PREFIX_CHARS..=max).contains(&char_count(&text[..*end]));
+    let fits = |end: &usize| (MIN_PREFIX_CHARS..=max_chars).contains(&char_count(&text[..*end]));
     let end = markup::clause_ends(text).filter(fits).last()?;
     let (clauses, rest) = text.split_at(end);
     let rest = match rest.strip_prefix(", ") {
@@ -191,9 +197,9 @@ fn split_at_clause(text: &str, max: usize) -> Option<(String, Option<String>)> {
     Some((clauses.to_owned(), Some(rest)))
 }
 
-/// Splits `text` between words, so that the first part has at most `max` characters. Ellipses mark the split.
-fn split_at_word(text: &str, max: usize) -> (String, Option<String>) {
-    let limit = text.char_indices().nth(max.saturating_sub(1)).map_or(text.len(), |(at, _)| at);
+/// Splits `text` between words, so that the first part has at most `max_chars` characters. Ellipses mark the split.
+fn split_at_word(text: &str, max_chars: usize) -> (String, Option<String>) {
+    let limit = text.char_indices().nth(max_chars.saturating_sub(1)).map_or(text.len(), |(offset, _)| offset);
     let end = text[..limit].rfind(' ').filter(|end| *end >= MIN_PREFIX_CHARS).unwrap_or(limit);
     (format!("{}…", &text[..end]), Some(format!("…{}", text[end..].trim_start())))
 }
@@ -205,32 +211,32 @@ fn arrange_lines(
     steps: Vec<String>,
     mut cause: Option<String>,
 ) -> Vec<String> {
-    let space = MAX_LINES.saturating_sub(steps.len() + usize::from(cause.is_some()));
-    join_excess_lines(&mut evidence, space.saturating_sub(repairs.len()));
-    join_excess_lines(&mut repairs, space.saturating_sub(evidence.len()));
+    let free_lines = MAX_LINES.saturating_sub(steps.len() + usize::from(cause.is_some()));
+    join_excess_lines(&mut evidence, free_lines.saturating_sub(repairs.len()));
+    join_excess_lines(&mut repairs, free_lines.saturating_sub(evidence.len()));
 
     let mut lines = [evidence, repairs].concat();
-    if lines.len() > space {
+    if lines.len() > free_lines {
         lines.extend(cause.take());
         join_excess_lines(&mut lines, MAX_LINES.saturating_sub(steps.len()));
     }
     lines.into_iter().chain(steps).chain(cause).collect()
 }
 
-/// Joins the last lines into one, so that at most `max` lines are left. A `max` of zero counts as one.
-fn join_excess_lines(lines: &mut Vec<String>, max: usize) {
-    let last = max.max(1) - 1;
+/// Joins the last lines into one, so that at most `max_lines` lines are left. A `max_lines` of zero counts as one.
+fn join_excess_lines(lines: &mut Vec<String>, max_lines: usize) {
+    let last = max_lines.max(1) - 1;
     if lines.len() > last {
         let joined = lines.split_off(last).join("; ");
         lines.push(joined);
     }
 }
 
-fn truncate_with_ellipsis(text: &str, max: usize) -> String {
-    if char_count(text) <= max {
+fn truncate_with_ellipsis(text: &str, max_chars: usize) -> String {
+    if char_count(text) <= max_chars {
         return text.to_owned();
     }
-    text.chars().take(max - 1).chain(['…']).collect()
+    text.chars().take(max_chars - 1).chain(['…']).collect()
 }
 
 fn char_count(text: &str) -> usize {

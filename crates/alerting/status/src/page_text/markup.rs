@@ -53,13 +53,13 @@ pub(super) fn clause_ends(text: &str) -> impl Iterator<Item = usize> {
 /// `text` with `change` applied to each quotation in it.
 pub(super) fn map_quotes(text: &str, change: impl Fn(&str) -> String) -> String {
     let mut changed = String::new();
-    let mut done = 0;
+    let mut copied_until = 0;
 
-    for (at, character) in unquoted_characters(text).chain([(text.len(), ' ')]) {
-        let enclosed = &text[done..at];
+    for (offset, character) in unquoted_characters(text).chain([(text.len(), ' ')]) {
+        let enclosed = &text[copied_until..offset];
         changed += &if enclosed.starts_with('"') { change(enclosed) } else { enclosed.to_owned() };
-        done = text.len().min(at + character.len_utf8());
-        changed += &text[at..done];
+        copied_until = text.len().min(offset + character.len_utf8());
+        changed += &text[offset..copied_until];
     }
     changed
 }

@@ -16,14 +16,19 @@ impl PageText {
         let dated =
             |problem| Problem { since_ms: Some(page.since_ms), is_start_known: !page.is_only_noticed, ..problem };
 
-        match node::page_concern(page, cause, overview, facts, now_ms) {
+        match node::find_page_concern(page, cause, overview, facts, now_ms) {
             PageConcern::Problem(problem) => Self::from_problem(&dated(problem)),
-            PageConcern::Subject(problem) => {
-                Self::from_subject_problem(Problem { earlier: page.earlier, ..dated(problem) }, cause, page, overview)
-            }
+            PageConcern::Subject(problem) => Self::from_subject_problem(
+                Problem { earlier_spells: page.earlier_spells, ..dated(problem) },
+                cause,
+                page,
+                overview,
+            ),
         }
     }
 
+    /// Writes the page about a subject: its outage as the headline, and its repair as the first field. If the subject
+    /// works, the headline is the state of its repair instead.
     fn from_subject_problem(problem: Problem, cause: PageCause, page: &DuePage, overview: &NodeOverview) -> Self {
         let Some(outage) = OutageHeadline::for_problem(&overview.view, &problem, cause) else {
             let name = page.topic.subject_or_node();
@@ -34,7 +39,7 @@ impl PageText {
             return Self::from_problem(&Problem { text, ..problem });
         };
 
-        let outage = OutageHeadline { has_new_error: page.why == PageTrigger::ErrorLine, ..outage };
+        let outage = OutageHeadline { has_new_error: page.trigger == PageTrigger::ErrorLine, ..outage };
         let repair = problem.repair.iter().map(|repair| PageField::new(PageField::REPAIR, repair));
         let fields =
             repair.chain(Self::from_problem(&problem).fields).chain(PageField::for_new_error(&outage)).collect();

@@ -12,10 +12,10 @@ const FILLER_ENDINGS: [&str; 2] = [", run", ", see"];
 pub(super) fn advice_lines(mut label: Option<&str>, advice: &str) -> Vec<String> {
     let advice = untrusted::printable_line(advice);
     let mut lines = Vec::new();
-    let mut done = 0;
+    let mut consumed = 0;
 
     for command in markup::command_ranges(&advice) {
-        let words = command_label(&trim_continuation(&advice[done..command.start], done == 0));
+        let words = command_label(&trim_continuation(&advice[consumed..command.start], consumed == 0));
         let code = &advice[command.start + 1..command.end - 1];
         lines.push(match label.take() {
             Some(label) if words.is_empty() || FILLER_VERBS.contains(&words.as_str()) => format!("{label}: {code}"),
@@ -26,12 +26,15 @@ pub(super) fn advice_lines(mut label: Option<&str>, advice: &str) -> Vec<String>
             None if words.is_empty() => format!("And: {code}"),
             None => format!("Note: {words}: {code}"),
         });
-        done = command.end;
+        consumed = command.end;
     }
 
-    let rest = trim_continuation(&advice[done..], done == 0);
+    let rest = trim_continuation(&advice[consumed..], consumed == 0);
+    if rest.is_empty() {
+        return lines;
+    }
+
     match label {
-        _ if rest.is_empty() => {}
         None if rest.starts_with('…') => lines.push(rest),
         label => lines.push(format!("{}: {rest}", label.unwrap_or("Note"))),
     }
@@ -39,9 +42,9 @@ pub(super) fn advice_lines(mut label: Option<&str>, advice: &str) -> Vec<String>
 }
 
 /// Makes the `text` after a command fit to begin a line: strips its punctuation, and marks a sentence that goes on with
-/// an ellipsis. If the text `is_start` of the advice, it is only trimmed.
-fn trim_continuation(text: &str, is_start: bool) -> String {
-    if is_start {
+/// an ellipsis. At the start of the advice, the text is only trimmed.
+fn trim_continuation(text: &str, is_start_of_advice: bool) -> String {
+    if is_start_of_advice {
         return text.trim().to_owned();
     }
 
@@ -53,7 +56,8 @@ fn trim_continuation(text: &str, is_start: bool) -> String {
     }
 }
 
-/// Turns the `words` before a command into a label, which reads well before a colon.
+/// Turns the `words` before a command into a label, which reads well before a colon. An open bracket becomes a comma, a
+/// finished sentence is followed by "See", and an ending such as ", run" is dropped.
 fn command_label(words: &str) -> String {
     let words = match words.rsplit_once(" (").filter(|(_, inside)| !inside.contains(')')) {
         Some((outside, inside)) => format!("{outside}, {inside}"),

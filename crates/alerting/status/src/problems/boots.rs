@@ -16,9 +16,9 @@ const LISTED_FOR: Duration = Duration::from_hours(1);
 pub fn unclean_boot_problem(record: &OutageRecord, now: Timestamp) -> Option<Problem> {
     let (later_boots, boot) = record.boots.iter().rev().enumerate().find(|(_, boot)| boot.is_unclean)?;
     // `now` counts from the present boot, which may be a later, clean one.
-    let earlier_by = Duration::from_millis(record.present_boot()?.at_ms.checked_sub(boot.at_ms)?);
+    let between_boots = Duration::from_millis(record.present_boot()?.at_ms.checked_sub(boot.at_ms)?);
     let listed_until = Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR;
-    if now + earlier_by >= listed_until {
+    if now + between_boots >= listed_until {
         return None;
     }
 

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::facts::{RunHistory, SubjectFacts, WardenFacts};
 
 /// The units that work only because systemd keeps restarting them.
-pub(crate) fn frequent_crash_problems(facts: &WardenFacts, site: &LocalSetup) -> Vec<Problem> {
+pub(crate) fn frequent_crash_problems(facts: &WardenFacts, setup: &LocalSetup) -> Vec<Problem> {
     // An agent's crashes matter only if they cost its vote. A subject that is down is listed for that.
     let is_listed = |subject: &&SubjectFacts| {
         !matches!(subject.kind, SubjectKind::Agent(_)) && subject.health.is_up() && subject.runs.crashes_often(facts.at)
@@ -20,7 +20,7 @@ pub(crate) fn frequent_crash_problems(facts: &WardenFacts, site: &LocalSetup) ->
             "{name} has crashed at least {} times within an hour, and was restarted each time",
             RunHistory::FREQUENT_CRASHES
         );
-        let next_step = format!("See {}.", advice::log_location(name, site));
+        let next_step = format!("See {}.", advice::log_location(name, setup));
         Problem::new(ProblemKind::CrashesOften, Severity::Warning, text, next_step).with_subject(name)
     };
     facts.subjects.iter().filter(is_listed).map(problem).collect()
@@ -30,8 +30,8 @@ pub(crate) fn frequent_crash_problems(facts: &WardenFacts, site: &LocalSetup) ->
 /// failure.
 pub(crate) fn failed_job_problems(
     facts: &WardenFacts,
-    starts: &BTreeMap<Topic, u64>,
-    site: &LocalSetup,
+    problem_starts: &BTreeMap<Topic, u64>,
+    setup: &LocalSetup,
 ) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
         let name = topic.outage_subject()?;
@@ -41,13 +41,13 @@ pub(crate) fn failed_job_problems(
         }
 
         let text = format!("{name}'s job has not succeeded since it last failed");
-        let unit = site.unit(name).unwrap_or(name);
+        let unit = setup.unit(name).unwrap_or(name);
         let next_step = format!(
             "See {}. Unless a run is under way, start one with `systemctl start {unit}`.",
-            advice::log_location(name, site)
+            advice::log_location(name, setup)
         );
         let problem = Problem::new(ProblemKind::Failing, Severity::Warning, text, next_step);
-        Some(Problem { is_explained: true, ..problem.with_subject(name).with_start(Some(*since_ms)) })
+        Some(Problem { is_explained_by_warden: true, ..problem.with_subject(name).with_start(Some(*since_ms)) })
     };
-    starts.iter().filter_map(problem).collect()
+    problem_starts.iter().filter_map(problem).collect()
 }

@@ -30,6 +30,7 @@ pub struct FullDisk {
     shortage: Shortage,
 }
 
+/// What a full file system has run out of.
 #[derive(Debug)]
 enum Shortage {
     Bytes { available: u64, reserved_for_root: u64 },
@@ -50,6 +51,7 @@ fn paged_directories(paths: &Paths) -> Vec<&Path> {
     directories
 }
 
+/// One error for each full file system, and a notice for each persona whose files are filling one.
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let by_mount_point: BTreeMap<_, _> =
         find_full_disks(&node.paths).map(|disk| (disk.mount_point.clone(), disk.to_problem())).collect();
@@ -81,13 +83,13 @@ impl FullDisk {
     }
 
     /// The mount point, as the key of its problem and its page.
-    pub fn key(&self) -> String {
+    pub fn problem_key(&self) -> String {
         self.mount_point.display().to_string()
     }
 
     fn to_problem(&self) -> Problem {
         Problem {
-            key: Some(self.key()),
+            key: Some(self.problem_key()),
             ..Problem::new(ProblemKind::Disk, Severity::Error, self.to_string(), self.next_step())
         }
     }
@@ -136,7 +138,7 @@ fn is_exhausted(available: u64, total: u64, minimum: u64) -> bool {
 fn mount_point(directory: &Path) -> Option<PathBuf> {
     let directory = directory.canonicalize().ok()?;
     let device = directory.metadata().ok()?.dev();
-    let is_on_device = |ancestor: &&Path| ancestor.metadata().is_ok_and(|found| found.dev() == device);
+    let is_on_device = |ancestor: &&Path| ancestor.metadata().is_ok_and(|metadata| metadata.dev() == device);
     directory.ancestors().take_while(is_on_device).last().map(Path::to_owned)
 }
 

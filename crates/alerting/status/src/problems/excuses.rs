@@ -12,31 +12,37 @@ use zeta_bft_settings::duration::human_duration;
 
 /// One warning for each working subject whose reload or queued job has exceeded its limit.
 ///
-/// `starts` has the problems that the alerter knows. Those stay listed even within the limit, because a new warden
-/// times each reload or job from its own start.
+/// `problem_starts` has the problems that the alerter knows. Those stay listed even within the limit, because a new
+/// warden times each reload or job from its own start.
 pub(crate) fn problems(
     facts: &WardenFacts,
-    starts: &BTreeMap<Topic, u64>,
-    site: &LocalSetup,
-    unix_ms: impl Fn(Timestamp) -> u64,
+    problem_starts: &BTreeMap<Topic, u64>,
+    setup: &LocalSetup,
+    to_unix_ms: impl Fn(Timestamp) -> u64,
 ) -> Vec<Problem> {
     let subject_problem = |subject: &SubjectFacts| {
-        let excuse = subject.runs.excuse()?;
+        let pending_work = subject.runs.excused_wait()?;
         let name = subject.name.as_str();
-        let unit = site.unit(name).unwrap_or(name);
+        let unit = setup.unit(name).unwrap_or(name);
 
-        let effect = if excuse.has_job { ", and gets no repair until that ends" } else { "" };
-        let text =
-            format!("{name} {} for over {}{effect}", pending_phrase(excuse.pending), human_duration(excuse.limit));
-        let key = match excuse.pending {
+        let effect = if pending_work.has_job { ", and gets no repair until that ends" } else { "" };
+        let text = format!(
+            "{name} {} for over {}{effect}",
+            pending_phrase(pending_work.pending),
+            human_duration(pending_work.limit)
+        );
+        let key = match pending_work.pending {
             PendingWork::Reload => "reload",
             PendingWork::QueuedJob => "queued_job",
         };
-        let problem = Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step(excuse.pending, unit));
-        let since_ms = if excuse.is_inherited { None } else { Some(unix_ms(excuse.since)) };
-        let problem = Problem { is_explained: true, key: Some(key.to_owned()), since_ms, ..problem.with_subject(name) };
+        let problem =
+            Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step(pending_work.pending, unit));
+        let since_ms = if pending_work.is_inherited { None } else { Some(to_unix_ms(pending_work.since)) };
+        let problem =
+            Problem { is_explained_by_warden: true, key: Some(key.to_owned()), since_ms, ..problem.with_subject(name) };
 
-        let is_listed = excuse.is_overdue(facts.at) || starts.contains_key(&problem.to_listed()?.topic);
+        let is_listed =
+            pending_work.is_overdue(facts.at) || problem_starts.contains_key(&problem.to_listed_problem()?.topic);
         is_listed.then_some(problem)
     };
     facts.subjects.iter().filter(|subject| subject.health.is_up()).filter_map(subject_problem).collect()

@@ -13,7 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
      `zeta-bft fleet replace --help`.";
@@ -57,7 +57,7 @@ impl MemberFault {
                 "Run `systemctl start zeta-bft-etcd`. If it exits, see `journalctl -u zeta-bft-etcd`; if its data is \
                  lost, `zeta-bft fleet replace --help`."
             }
-            Self::Masked if platform().is_nixos() => {
+            Self::Masked if current_platform().is_nixos() => {
                 "Set systemd.services.zeta-bft-etcd.enable = true and rebuild the system as you always do."
             }
             // The mask has taken the place of the unit file that `fleet join` installed.
@@ -75,13 +75,13 @@ impl MemberFault {
 
 /// The file that the fleet process keeps while this node's etcd member is down.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct MemberDown {
+pub struct MemberDownMarker {
     pub fault: MemberFault,
     /// In Unix milliseconds. The expiry covers a fleet process that ends without deleting the file.
     pub valid_until_ms: u64,
 }
 
-impl MemberDown {
+impl MemberDownMarker {
     pub fn file(paths: &Paths) -> PolledFile<Self> {
         PolledFile::new(paths.run().join("fleet/member-down.json"), MAX_FILE_BYTES)
     }
@@ -92,7 +92,7 @@ impl MemberDown {
 }
 
 pub(super) fn member_down_problem(node: &SurveyedNode) -> Option<Problem> {
-    let fault = MemberDown::read(&node.paths)?.fault;
+    let fault = MemberDownMarker::read(&node.paths)?.fault;
     let text = format!("this node's member of the fleet's etcd is down: {}", fault.describe());
     Some(fleet_problem(PageCause::FleetEtcdMember, text, fault.next_step()))
 }
@@ -122,13 +122,14 @@ pub(crate) fn reported_problems(facts: &WardenFacts, listed: &[Problem], on_syst
     problems
 }
 
-fn fleet_problem(alert: PageCause, text: String, next_step: &str) -> Problem {
-    let key = (alert != PageCause::FleetProcess).then(|| alert.to_string());
+/// A warning about the fleet. Its key is the alert's cause, except that a silent fleet process has none.
+fn fleet_problem(cause: PageCause, text: String, next_step: &str) -> Problem {
+    let key = (cause != PageCause::FleetProcess).then(|| cause.to_string());
     Problem { key, ..Problem::new(ProblemKind::Fleet, Severity::Warning, text, next_step) }
 }
 
-fn next_step(alert: PageCause, on_systemd: bool) -> &'static str {
-    match alert {
+fn next_step(cause: PageCause, on_systemd: bool) -> &'static str {
+    match cause {
         PageCause::FleetProcess if on_systemd => {
             "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`."
         }

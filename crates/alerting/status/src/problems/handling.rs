@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 
 impl Problem {
     /// The problem as a fact for the alerter. `None` if it does not page from the list.
-    pub fn to_listed(&self) -> Option<ListedProblem> {
+    pub fn to_listed_problem(&self) -> Option<ListedProblem> {
         // The pages of these kinds were released without a reason.
         let omits_reason = matches!(self.kind, ProblemKind::Configuration | ProblemKind::Post | ProblemKind::Fleet);
         let topic = Topic {
@@ -20,7 +20,7 @@ impl Problem {
             topic,
             subject: self.subject.clone(),
             key: self.key.clone(),
-            parts: self.parts.clone(),
+            affected_items: self.affected_items.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
             is_start_known: self.is_start_known,
@@ -30,9 +30,10 @@ impl Problem {
         })
     }
 
-    /// The cause under which this problem pages. `None` if it does not page.
+    /// The cause under which this problem pages from the list. `None` if it does not. An error whose kind has no cause
+    /// pages as `Other`, unless it is about a subject's health.
     pub fn page_cause(&self) -> Option<PageCause> {
-        let degrades = self.severity > Severity::Notice;
+        let degrades_node = self.severity > Severity::Notice;
         let cause = match self.kind {
             ProblemKind::Configuration => Some(PageCause::ConfigInvalid),
             ProblemKind::ExecutorDown => Some(PageCause::ExecutorDown),
@@ -48,14 +49,14 @@ impl Problem {
             ProblemKind::Stalled => Some(PageCause::Stalled),
             ProblemKind::CrashesOften => Some(PageCause::CrashesOften),
             ProblemKind::TooSlow => Some(PageCause::TooSlow),
-            ProblemKind::CheckFails => degrades.then_some(PageCause::CheckFails),
-            ProblemKind::Credential => degrades.then_some(PageCause::Credential),
-            ProblemKind::K3sConfig => degrades.then_some(PageCause::K3sConfig),
-            ProblemKind::Disk => degrades.then_some(PageCause::DiskFull),
-            ProblemKind::TicksFail => degrades.then_some(PageCause::TicksFail),
+            ProblemKind::CheckFails => degrades_node.then_some(PageCause::CheckFails),
+            ProblemKind::Credential => degrades_node.then_some(PageCause::Credential),
+            ProblemKind::K3sConfig => degrades_node.then_some(PageCause::K3sConfig),
+            ProblemKind::Disk => degrades_node.then_some(PageCause::DiskFull),
+            ProblemKind::TicksFail => degrades_node.then_some(PageCause::TicksFail),
             // The problem's source names the cause of these.
             ProblemKind::Pressure | ProblemKind::Workload | ProblemKind::ClusterDns | ProblemKind::K3sCluster => {
-                self.cause.filter(|_| degrades)
+                self.cause.filter(|_| degrades_node)
             }
             ProblemKind::Post
             | ProblemKind::Fleet

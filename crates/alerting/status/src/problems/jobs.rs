@@ -7,16 +7,16 @@ use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// One warning for each job that no longer starts or does not end.
 ///
-/// `starts` has the problems that the alerter knows. Those stay listed until the job is seen to work.
+/// `problem_starts` has the problems that the alerter knows. Those stay listed until the job is seen to work.
 pub(crate) fn problems(
     facts: &WardenFacts,
-    starts: &BTreeMap<Topic, u64>,
-    site: &LocalSetup,
-    unix_ms: impl Fn(Timestamp) -> u64,
+    problem_starts: &BTreeMap<Topic, u64>,
+    setup: &LocalSetup,
+    to_unix_ms: impl Fn(Timestamp) -> u64,
 ) -> Vec<Problem> {
     let job_problem = |job: &SubjectFacts| {
         let trouble = job.runs.job_trouble();
@@ -24,16 +24,18 @@ pub(crate) fn problems(
             return None;
         }
 
-        let problem = stalled_job_problem(job, trouble, site).with_start(job.runs.trouble_since().map(&unix_ms));
-        let is_listed = trouble.is_some() || starts.contains_key(&problem.to_listed()?.topic);
+        let problem = stalled_job_problem(job, trouble, setup).with_start(job.runs.trouble_since().map(&to_unix_ms));
+        let is_listed = trouble.is_some() || problem_starts.contains_key(&problem.to_listed_problem()?.topic);
         is_listed.then_some(problem)
     };
     facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(job_problem).collect()
 }
 
-fn stalled_job_problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &LocalSetup) -> Problem {
+/// The warning about a timer's job that no longer starts or does not end. Without `trouble`, it says that the job has
+/// yet to show that it runs regularly again.
+fn stalled_job_problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, setup: &LocalSetup) -> Problem {
     let name = job.name.as_str();
-    let unit = site.unit(name).unwrap_or(name);
+    let unit = setup.unit(name).unwrap_or(name);
 
     let (text, next_step) = match trouble {
         Some(JobTrouble::TimerElapsed(timer)) => (
@@ -64,7 +66,7 @@ fn stalled_job_problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &
         ),
     };
     Problem {
-        is_explained: true,
+        is_explained_by_warden: true,
         ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_subject(name)
     }
 }
@@ -75,8 +77,8 @@ fn long_run_advice(name: &str, unit: &str, limit: RunLimit) -> String {
         RunLimit::Start => format!("{stop} TimeoutStartSec=."),
         RunLimit::Runtime => format!(
             "{stop} RuntimeMaxSec=. If it is a daemon, set `exit0 = \"fault\"` in {} and {}.",
-            platform().table_name(&format!("subjects.{name}")),
-            platform().apply_advice()
+            current_platform().table_name(&format!("subjects.{name}")),
+            current_platform().apply_config_advice()
         ),
         RunLimit::Stop => format!(
             "It hangs while it stops. To end this run, run `systemctl kill --signal=KILL {unit}`. Set its TimeoutStopSec=."

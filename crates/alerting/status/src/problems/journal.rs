@@ -8,21 +8,21 @@ use std::os::unix::fs::MetadataExt as _;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_settings::manual;
 
-/// Reports that `open`, the file to which this process appends, is no longer the one at the journal's path.
+/// Reports that `open_file`, the file to which this process appends, is no longer the one at the journal's path.
 ///
 /// The records can still be read through `/proc` until the process exits.
-pub fn lost_file_problem(paths: &Paths, open: &File) -> Option<Problem> {
+pub fn lost_file_problem(paths: &Paths, open_file: &File) -> Option<Problem> {
     let path = paths.journal();
-    let ours = open.metadata().ok()?;
+    let open_metadata = open_file.metadata().ok()?;
     let is_lost = match path.metadata() {
-        Ok(found) => (found.dev(), found.ino()) != (ours.dev(), ours.ino()),
+        Ok(on_disk) => (on_disk.dev(), on_disk.ino()) != (open_metadata.dev(), open_metadata.ino()),
         Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
     };
     if !is_lost {
         return None;
     }
 
-    let source = format!("/proc/{}/fd/{}", std::process::id(), open.as_raw_fd());
+    let source = format!("/proc/{}/fd/{}", std::process::id(), open_file.as_raw_fd());
     let directory = path.parent()?.display();
     let path = path.display();
     let save = |owner: &str| {

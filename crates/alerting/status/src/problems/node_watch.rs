@@ -20,26 +20,31 @@ pub(crate) struct OpenPage<'a> {
 /// that one of the open `pages` explains.
 pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pages: &[OpenPage<'_>]) -> Vec<Problem> {
     let with_cause = |wanted| warnings.iter().filter(move |(cause, _)| *cause == wanted).map(|(_, warning)| warning);
-    let disks = with_cause(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
-    let units: Vec<_> =
-        with_cause(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|page| page.explains(unit))).collect();
+    let is_disk_listed = |warning: &Warning| others.iter().any(|other| is_about_disk(other, warning));
+    let is_unit_paged = |warning: &Warning| pages.iter().any(|page| page.covers_failed_unit(warning));
 
-    let low = disks.map(|disk| disk_problem(ProblemKind::DiskLow, disk).with_page_cause(PageCause::DiskLow));
-    let read_only = with_cause(PageCause::DiskReadOnly)
-        .map(|disk| disk_problem(ProblemKind::DiskReadOnly, disk).with_page_cause(PageCause::DiskReadOnly));
-    low.chain(read_only).chain(failed_units_problem(&units)).collect()
+    let low_disks = with_cause(PageCause::DiskLow)
+        .filter(|warning| !is_disk_listed(warning))
+        .map(|warning| disk_problem(ProblemKind::DiskLow, warning).with_page_cause(PageCause::DiskLow));
+    let read_only_disks = with_cause(PageCause::DiskReadOnly)
+        .map(|warning| disk_problem(ProblemKind::DiskReadOnly, warning).with_page_cause(PageCause::DiskReadOnly));
+    let unit_warnings: Vec<_> = with_cause(PageCause::UnitFailed).filter(|warning| !is_unit_paged(warning)).collect();
+
+    low_disks.chain(read_only_disks).chain(failed_units_problem(&unit_warnings)).collect()
 }
 
 impl OpenPage<'_> {
-    fn explains(&self, unit: &Warning) -> bool {
-        self.failed_unit == Some(&unit.key) || unit.related.iter().any(|subject| subject == self.subject)
+    /// Whether this page already reports the failed unit of `warning`: it names that unit as the cause, or is about a
+    /// subject that the unit is linked to.
+    fn covers_failed_unit(&self, warning: &Warning) -> bool {
+        self.failed_unit == Some(&warning.key) || warning.related.iter().any(|subject| subject == self.subject)
     }
 }
 
-/// Whether `problem` is about the same file system as `disk`. The key of `disk_full` is a mount point, and that of
+/// Whether `problem` is about the same file system as `warning`. The key of `disk_full` is a mount point, and that of
 /// `eviction_near` begins with one.
-fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
-    let mut paths = [&disk.key].into_iter().chain(&disk.related);
+fn is_about_disk(problem: &Problem, warning: &Warning) -> bool {
+    let mut paths = [&warning.key].into_iter().chain(&warning.related);
     match (problem.page_cause(), &problem.key) {
         (Some(PageCause::DiskFull), Some(key)) => paths.any(|path| path == key),
         (Some(PageCause::EvictionNear), Some(key)) => paths.any(|path| key.starts_with(&format!("{path} "))),
@@ -47,41 +52,43 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
     }
 }
 
-fn disk_problem(kind: ProblemKind, disk: &Warning) -> Problem {
-    let problem = Problem::new(kind, Severity::Notice, disk.text.to_safe_line(), &disk.next_step);
-    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
+fn disk_problem(kind: ProblemKind, warning: &Warning) -> Problem {
+    let problem = Problem::new(kind, Severity::Notice, warning.text.to_safe_line(), &warning.next_step);
+    Problem { key: Some(warning.key.clone()), error: warning.error.clone(), ..problem }
 }
 
-/// One problem that lists all failed `units`. `None` if there are none.
-fn failed_units_problem(units: &[&Warning]) -> Option<Problem> {
+/// One problem that lists the failed units of all `warnings`, with a next step for the newest. `None` if there are
+/// none.
+fn failed_units_problem(warnings: &[&Warning]) -> Option<Problem> {
     // A phone's lock screen shows only the start of a page, so the newest failure comes first.
-    let mut newest_first = units.to_vec();
-    newest_first.sort_by_key(|unit| std::cmp::Reverse(unit.since_ms));
+    let mut newest_first = warnings.to_vec();
+    newest_first.sort_by_key(|warning| std::cmp::Reverse(warning.since_ms));
 
     let (first, rest) = newest_first.split_first()?;
     let mut text = first.text.to_safe_line();
-    for unit in rest {
+    for warning in rest {
         if text.len() > MAX_UNIT_LIST_BYTES {
             text += "; and more";
             break;
         }
-        text += &format!("; {}", unit.text.to_safe_line());
+        text += &format!("; {}", warning.text.to_safe_line());
     }
 
-    let unit = shell_quote_path(Path::new(&first.key));
+    let newest_unit = shell_quote_path(Path::new(&first.key));
     let mut next_step = format!(
-        "See `journalctl -u {unit}`. To dismiss it, add it to `ignored_units`, or run `systemctl reset-failed {unit}`."
+        "See `journalctl -u {newest_unit}`. To dismiss it, add it to `ignored_units`, or run \
+         `systemctl reset-failed {newest_unit}`."
     );
     if first.key.ends_with(".service") {
-        next_step += &format!(" To have it repaired, start it and run `zeta-bft guard {unit}`.");
+        next_step += &format!(" To have it repaired, start it and run `zeta-bft guard {newest_unit}`.");
     }
 
-    let parts = units.iter().map(|unit| unit.key.clone()).collect();
+    let parts = warnings.iter().map(|warning| warning.key.clone()).collect();
     let problem = Problem::new(ProblemKind::UnitFailed, Severity::Notice, text, next_step);
     // `None` sorts first, so one unit without a known start leaves the whole list without one.
-    let since_ms = units.iter().map(|unit| unit.since_ms).min().flatten();
-    let is_ending = units.iter().all(|unit| unit.is_ending);
-    Some(Problem { parts, since_ms, is_ending, ..problem.with_page_cause(PageCause::UnitFailed) })
+    let since_ms = warnings.iter().map(|warning| warning.since_ms).min().flatten();
+    let is_ending = warnings.iter().all(|warning| warning.is_ending);
+    Some(Problem { affected_items: parts, since_ms, is_ending, ..problem.with_page_cause(PageCause::UnitFailed) })
 }
 
 #[cfg(test)]
@@ -101,7 +108,7 @@ mod tests {
 
         let [all] = &problems(&units, &[], &[])[..] else { panic!("not one problem") };
         assert_eq!(all.text, r"a.service is bad; b.service is bad; my\x2ddata.mount is bad");
-        assert_eq!((all.parts.len(), all.severity), (3, Severity::Notice));
+        assert_eq!((all.affected_items.len(), all.severity), (3, Severity::Notice));
         assert_eq!(all.page_cause(), Some(PageCause::UnitFailed));
 
         let rest = problems(&units, &[], &[page("db", None), page("shop", Some("b.service"))]).remove(0);

@@ -16,6 +16,7 @@ const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
 /// The runbook that rolls back the configuration has this in the names of its drop-in and its records.
 const CONFIG_RUNBOOK_NAME: &str = "roll-back-config";
 
+/// One warning for each drop-in or replaced file with which a runbook keeps a k3s rolled back.
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     if ServiceManager::for_paths(&node.paths) == ServiceManager::Up {
         return Vec::new();
@@ -27,11 +28,16 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
         let records = files_in(&Path::new("/var/lib/zeta-bft-replaced").join(unit));
         let replaced = records.filter_map(|record| read_replacement(&record));
 
-        for found in find_drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
-            let text = format!("{name} is rolled back: {}", found.text);
-            let problem = Problem::new(ProblemKind::RolledBack, Severity::Warning, text, found.next_step);
-            let cause = if found.is_configuration { PageCause::K3sConfigRolledBack } else { PageCause::K3sRolledBack };
-            problems.push(Problem { cause: Some(cause), key: Some(found.file), ..problem.with_subject(name.as_str()) });
+        for rollback in find_drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
+            let text = format!("{name} is rolled back: {}", rollback.text);
+            let problem = Problem::new(ProblemKind::RolledBack, Severity::Warning, text, rollback.next_step);
+            let cause =
+                if rollback.is_configuration { PageCause::K3sConfigRolledBack } else { PageCause::K3sRolledBack };
+            problems.push(Problem {
+                cause: Some(cause),
+                key: Some(rollback.file),
+                ..problem.with_subject(name.as_str())
+            });
         }
     }
     problems
@@ -48,11 +54,12 @@ fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn find_drop_ins(run: &Path, unit: &str) -> Vec<RollbackOverride> {
-    let generated = run.join(format!("systemd/generator/{unit}.d"));
-    let sources = run.join(format!("zeta-bft-overrides/{unit}"));
+/// Finds the systemd drop-ins below `run_dir` with which a runbook overrides `unit`, each with the step that ends it.
+fn find_drop_ins(run_dir: &Path, unit: &str) -> Vec<RollbackOverride> {
+    let generated = run_dir.join(format!("systemd/generator/{unit}.d"));
+    let sources = run_dir.join(format!("zeta-bft-overrides/{unit}"));
     // Earlier releases wrote the drop-in directly.
-    let written = run.join(format!("systemd/system/{unit}.d"));
+    let written = run_dir.join(format!("systemd/system/{unit}.d"));
 
     let describe = |drop_in: PathBuf, sources: &Path| {
         let name = drop_in.file_name()?.to_str().filter(|name| name.starts_with(DROP_IN_PREFIX))?;
@@ -84,8 +91,8 @@ fn read_replacement(record: &Path) -> Option<RollbackOverride> {
     let rejected = format!("{file}.zeta-bft-aside");
 
     let is_in_place = match std::fs::symlink_metadata(file) {
-        Ok(found) => {
-            let is_ours = identity == format!("{} {}.{:09}", found.ino(), found.mtime(), found.mtime_nsec());
+        Ok(metadata) => {
+            let is_ours = identity == format!("{} {}.{:09}", metadata.ino(), metadata.mtime(), metadata.mtime_nsec());
             is_ours && std::fs::symlink_metadata(&rejected).is_ok()
         }
         // The directory is private. The runbook removes its record when the replacement has ended.

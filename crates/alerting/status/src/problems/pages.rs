@@ -6,10 +6,12 @@ use zeta_bft_host::dates::parse_unix_ms;
 
 const FIX_DESTINATION: &str = "Fix the destination, then run `zeta-bft test-page` to retry at once.";
 
-pub(super) fn problems(node: &SurveyedNode, found: &[Problem]) -> Vec<Problem> {
+/// One error for each destination that has undelivered pages.
+pub(super) fn problems(node: &SurveyedNode, other_problems: &[Problem]) -> Vec<Problem> {
     // Without a configuration every page fails, even if its destination is fine.
-    let has_no_configuration =
-        found.iter().any(|problem| problem.kind == ProblemKind::Configuration && problem.severity == Severity::Error);
+    let has_no_configuration = other_problems
+        .iter()
+        .any(|problem| problem.kind == ProblemKind::Configuration && problem.severity == Severity::Error);
     let next_step = if has_no_configuration { CHECK_CONFIG } else { FIX_DESTINATION };
 
     node.undelivered.destinations.iter().map(|backlog| backlog_problem(backlog, next_step)).collect()

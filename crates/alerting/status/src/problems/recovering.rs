@@ -16,7 +16,7 @@ pub(crate) fn problems(
     view: &QuorumView,
     open_pages: &BTreeMap<String, Option<BadSpells>>,
     listed: &[Problem],
-    site: &LocalSetup,
+    setup: &LocalSetup,
     now_ms: u64,
 ) -> Vec<Problem> {
     let seems_healthy = |subject: &SubjectView| {
@@ -29,20 +29,20 @@ pub(crate) fn problems(
         if let Some(spells) = open_pages.get(&subject.name)
             && seems_healthy(subject)
         {
-            problems.push(recovering_problem(&subject.name, *spells, site, now_ms));
+            problems.push(recovering_problem(&subject.name, *spells, setup, now_ms));
         }
     }
     problems
 }
 
-fn recovering_problem(name: &str, spells: Option<BadSpells>, site: &LocalSetup, now_ms: u64) -> Problem {
+fn recovering_problem(name: &str, spells: Option<BadSpells>, setup: &LocalSetup, now_ms: u64) -> Problem {
     let length = |ms: u64| human_duration(Duration::from_secs(ms.div_ceil(1000)));
     let downtime = spells.map(|BadSpells { since_ms, down_ms }| {
         format!(": it was down for {} of the last {}", length(down_ms), length(now_ms.saturating_sub(since_ms)))
     });
 
     let text = format!("{name} works now, but its page is still open{}", downtime.unwrap_or_default());
-    let next_step = format!("The page resolves once {name} stays up. See {}.", advice::log_location(name, site));
+    let next_step = format!("The page resolves once {name} stays up. See {}.", advice::log_location(name, setup));
     Problem::new(ProblemKind::Recovering, Severity::Warning, text, next_step)
         .with_subject(name)
         .with_start(spells.map(|spells| spells.since_ms))

@@ -54,7 +54,7 @@ pub fn publish(file: &Path, delay: Option<Duration>) -> io::Result<()> {
 }
 
 /// For tests: makes two agents report `delay`, which is enough for the node to count as slow.
-pub fn simulate(paths: &Paths, delay: Option<Duration>) -> io::Result<()> {
+pub fn simulate_slow_node(paths: &Paths, delay: Option<Duration>) -> io::Result<()> {
     ["agent-otto", "agent-lior"].iter().try_for_each(|agent| {
         let directory = paths.run().join(agent);
         std::fs::create_dir_all(&directory)?;
@@ -67,6 +67,7 @@ fn read_delay(file: &Path) -> Option<Duration> {
     Some(Duration::from_millis(report.late_ms.into()))
 }
 
+/// The problem of a slow node, if the agents of two vendors report that their timers run late.
 pub fn too_slow_problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     let delays = policy.subjects.values().filter_map(|subject| match &subject.kind {
         SubjectKind::Agent(persona) => Some((&subject.vendor, read_delay(&report_path(paths, persona))?)),
@@ -75,10 +76,10 @@ pub fn too_slow_problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     problem_from_delays(delays.collect())
 }
 
-/// Whether two or more agents report that their timers keep firing late. `run` is the parent of the agents' runtime
+/// Whether two or more agents report that their timers keep firing late. `run_dir` is the parent of the agents' runtime
 /// directories.
-pub fn is_reported(run: &Path) -> bool {
-    let directories = run.read_dir().into_iter().flatten().flatten();
+pub fn is_slow_node_reported(run_dir: &Path) -> bool {
+    let directories = run_dir.read_dir().into_iter().flatten().flatten();
     let agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));
     let delays =
         agents.filter_map(|entry| Some((entry.file_name(), read_delay(&entry.path().join(REPORT_FILE_NAME))?)));

@@ -3,7 +3,7 @@
 use super::{Problem, ProblemKind, Severity};
 use zeta_bft_core::protocol::evidence::PartOfUnit;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_untrusted as untrusted;
 
 /// The problem of a subject whose health cannot be checked.
@@ -11,8 +11,8 @@ use zeta_bft_untrusted as untrusted;
 /// `parts` are the units that are part of the subject's unit. Returns `None` if all of those are guarded themselves.
 pub(crate) fn unchecked_problem(name: &SubjectName, parts: &[PartOfUnit]) -> Option<Problem> {
     let text = format!("{name} has neither a process nor a probe, so it counts as healthy whatever happens");
-    let table = platform().table_name(&format!("subjects.{name}"));
-    let apply = platform().apply_advice();
+    let table = current_platform().table_name(&format!("subjects.{name}"));
+    let apply = current_platform().apply_config_advice();
 
     // Without parts, it may be a task that is meant to stay active, such as loading firewall rules.
     if parts.is_empty() {

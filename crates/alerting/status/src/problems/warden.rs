@@ -23,12 +23,20 @@ impl WardenAbsence {
     /// The problem of a warden that is down. `config_error` says why no configuration can be loaded, if the caller
     /// knows that.
     pub fn into_problem(self, paths: &Paths, config_error: Option<String>) -> Problem {
+        let state = if self == Self::NoAnswer { "does not answer" } else { "is not running" };
+        let next_step = if config_error.is_some() { CHECK_CONFIG.to_owned() } else { self.into_next_step(paths) };
+
+        let text = format!("the warden {state}, so nothing is repaired");
+        let error = config_error.or_else(|| WardenExitError::read(paths).map(|error| error.line));
+        Problem { error, ..Problem::new(ProblemKind::WardenDown, Severity::Error, text, next_step) }
+    }
+
+    /// Tells the operator how to get the warden back.
+    fn into_next_step(self, paths: &Paths) -> String {
         const START: &str =
             "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden.service`.";
 
-        let state = if self == Self::NoAnswer { "does not answer" } else { "is not running" };
-        let next_step = match (self, ServiceManager::for_paths(paths)) {
-            _ if config_error.is_some() => CHECK_CONFIG.to_owned(),
+        match (self, ServiceManager::for_paths(paths)) {
             (Self::NotRunning { .. }, ServiceManager::Up) => {
                 "Start `zeta-bft up`, with the same --dir if any.".to_owned()
             }
@@ -43,11 +51,7 @@ impl WardenAbsence {
                 "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`."
                     .to_owned()
             }
-        };
-
-        let text = format!("the warden {state}, so nothing is repaired");
-        let error = config_error.or_else(|| WardenExitError::read(paths).map(|error| error.line));
-        Problem { error, ..Problem::new(ProblemKind::WardenDown, Severity::Error, text, next_step) }
+        }
     }
 }
 
@@ -61,6 +65,7 @@ pub enum WardenFault {
     Other,
 }
 
+/// The error with which the warden last exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WardenExitError {
     pub fault: WardenFault,

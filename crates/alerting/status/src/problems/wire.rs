@@ -24,11 +24,11 @@ impl From<Problem> for ProblemView {
             repair: problem.repair,
             attention: encode_attention(problem.attention).into(),
             next_step: problem.next_step,
-            is_explained: problem.is_explained,
+            is_explained: problem.is_explained_by_warden,
             key: problem.key,
             is_crash_loop: problem.is_crash_loop,
             prospect: problem.prospect.map(Into::into),
-            earlier: problem.earlier.map(|BadSpells { since_ms, down_ms }| v1::Spells { since_ms, down_ms }),
+            earlier: problem.earlier_spells.map(|BadSpells { since_ms, down_ms }| v1::Spells { since_ms, down_ms }),
         }
     }
 }
@@ -51,11 +51,11 @@ impl From<ProblemView> for Problem {
             repair: view.repair,
             attention,
             next_step: view.next_step,
-            is_explained: view.is_explained,
+            is_explained_by_warden: view.is_explained,
             key: view.key,
             is_crash_loop: view.is_crash_loop,
             prospect: view.prospect.map(Into::into),
-            earlier: view.earlier.map(|v1::Spells { since_ms, down_ms }| BadSpells { since_ms, down_ms }),
+            earlier_spells: view.earlier.map(|v1::Spells { since_ms, down_ms }| BadSpells { since_ms, down_ms }),
             ..Self::new(kind, severity, view.text, "")
         }
     }

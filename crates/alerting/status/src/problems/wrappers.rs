@@ -12,50 +12,53 @@ use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::settings_note::{
     REJECTED_SLOTS, RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage,
 };
-use zeta_bft_published::stuck::NoOutput;
+use zeta_bft_published::stuck::SilentTick;
 use zeta_bft_published::wrapper_notes::{
     CliChange, CliChangeStage, FailedCallsNote, IdleReason, SpentLimit, Stall, WrapperNotes,
 };
 use zeta_bft_settings::manual;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_untrusted as untrusted;
 
 const NO_ACTION: &str = "No action is needed.";
 const RUN_THE_CALL: &str = "Run that call as the persona's user, and fix what it reports.";
 
+/// The problems that the personas' wrappers report in their notes.
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let mut problems = Vec::new();
     for subject in node.policy.subjects.values() {
-        let SubjectKind::Wrapper(name) = &subject.kind else { continue };
-        let Some(notes) = WrapperNotes::read(&node.paths, name) else { continue };
+        let SubjectKind::Wrapper(persona) = &subject.kind else { continue };
+        let Some(notes) = WrapperNotes::read(&node.paths, persona) else { continue };
         let uid = if ServiceManager::for_paths(&node.paths) == ServiceManager::Systemd { subject.uid } else { None };
 
         problems.extend(
-            problems_from_notes(name, &notes, uid)
-                .map(|problem| with_full_disk_advice(problem, &notes).with_subject(name.as_str())),
+            problems_from_notes(persona, &notes, uid)
+                .map(|problem| with_full_disk_advice(problem, &notes).with_subject(persona.as_str())),
         );
-        problems.extend(disk::runaway::problems(name, &notes));
-        problems.extend(notes.settings.iter().map(|note| settings_problem(name, note, uid)));
+        problems.extend(disk::runaway::problems(persona, &notes));
+        problems.extend(notes.settings.iter().map(|note| settings_problem(persona, note, uid)));
         problems.extend(
-            notes.failing_ticks.map(|failing| ticks::failing_ticks_problem(node, name, &failing, &subject.unit)),
+            notes.failing_ticks.map(|failing| ticks::failing_ticks_problem(node, persona, &failing, &subject.unit)),
         );
     }
     problems
 }
 
+/// One problem for each of the wrapper's notes on the CLI, a stall, silence, failing tool calls, a failed check,
+/// idleness or unloaded rules. `uid` is the persona's user, or `None` under `up`.
 fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
     let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).with_start(Some(stall.since_ms)));
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!(
             "Correct the command in {}, then {}.",
-            platform().persona_table_name(name),
-            platform().apply_advice()
+            current_platform().persona_table_name(name),
+            current_platform().apply_config_advice()
         );
         // Quote the error, because the persona can write it and it becomes the headline of a page.
         let text = format!("{name} reports: {}", untrusted::safe_quote(error));
         Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
     });
-    let table = platform().persona_table_name(name);
+    let table = current_platform().persona_table_name(name);
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
             IdleReason::NoWork => NO_ACTION.to_owned(),
@@ -73,6 +76,7 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
     [cli, stall, silence, no_output, calls, check, cost.or(idle), rules].into_iter().flatten()
 }
 
+/// The warning about a persona that makes no progress. If none of its tool calls succeeds, it says that instead.
 fn stall_problem(name: &PersonaId, stall: Stall, notes: &WrapperNotes) -> Problem {
     if let Some(calls) = &notes.stalled_calls {
         return Problem { key: None, ..failing_calls_problem(name, calls) };
@@ -92,7 +96,7 @@ fn stall_problem(name: &PersonaId, stall: Stall, notes: &WrapperNotes) -> Proble
     }
 }
 
-fn no_output_notice(name: &PersonaId, no_output: NoOutput) -> Option<Problem> {
+fn no_output_notice(name: &PersonaId, no_output: SilentTick) -> Option<Problem> {
     let text = format!("{name}: {}", no_output.text(clock::unix_ms())?);
     let next_step = "No action is needed. A CLI may print nothing while its model thinks or a command runs.";
     Some(Problem::new(ProblemKind::NoOutput, Severity::Notice, text, next_step).with_start(Some(no_output.since_ms)))
@@ -134,15 +138,22 @@ pub fn cost_limit_problem(name: &str, spent: Option<SpentLimit>, table: &str) ->
 }
 
 fn raise_limits_advice(table: &str) -> String {
-    format!("To go on now, raise `limits` in {table}, then {}.", platform().apply_advice())
+    format!("To go on now, raise `limits` in {table}, then {}.", current_platform().apply_config_advice())
 }
 
 fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
     let call = untrusted::safe_quote(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
         let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
-        let raise = format!("Set permissions = \"edit\" or \"full\" in {}", platform().persona_table_name(name));
-        (text, format!("{raise}, then {}. Or allow the call in the CLI's settings.", platform().apply_advice()))
+        let raise =
+            format!("Set permissions = \"edit\" or \"full\" in {}", current_platform().persona_table_name(name));
+        (
+            text,
+            format!(
+                "{raise}, then {}. Or allow the call in the CLI's settings.",
+                current_platform().apply_config_advice()
+            ),
+        )
     } else {
         let text = format!("{name} answers, but none of its tool calls succeeds: {call}");
         (text, RUN_THE_CALL.to_owned())
@@ -156,8 +167,8 @@ fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
 /// The problem that a note on a persona's settings describes. `uid` is the persona's user, or `None` under `up`.
 pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> Problem {
     let command = format!("`{} --settings`", restore_cli_command(name, uid));
-    let approve = format!("Correct the settings file, or approve its restore with {command}.");
-    let accept = match (note.exposure, note.damage) {
+    let approve_advice = format!("Correct the settings file, or approve its restore with {command}.");
+    let resume_advice = match (note.exposure, note.damage) {
         (Some(RestrictionExposure::Halted), SettingsDamage::Script) => {
             " To accept the change and resume, remove the hook."
         }
@@ -169,8 +180,8 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
     };
     let problem = |kind, severity, key: &str, next_step: &str| Problem {
         key: Some(key.to_owned()),
-        parts: if kind == ProblemKind::SettingsDamaged { vec![note.files.clone()] } else { Vec::new() },
-        ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{accept}"))
+        affected_items: if kind == ProblemKind::SettingsDamaged { vec![note.files.clone()] } else { Vec::new() },
+        ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{resume_advice}"))
             .with_subject(name.as_str())
     };
 
@@ -187,9 +198,9 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
         | SettingsStage::IsShared
         | SettingsStage::MayLoosen
         | SettingsStage::OtherFileLoosened => {
-            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, &approve)
+            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, &approve_advice)
         }
-        SettingsStage::PutBack => problem(ProblemKind::SettingsDamaged, Severity::Warning, "put_back", &approve),
+        SettingsStage::PutBack => problem(ProblemKind::SettingsDamaged, Severity::Warning, "put_back", &approve_advice),
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
             problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
         }

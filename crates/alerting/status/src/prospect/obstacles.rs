@@ -7,39 +7,39 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{RepairObstacle, Restraint};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
-pub(super) fn obstacle_prospect(scene: SubjectContext<'_>, obstacle: &RepairObstacle) -> RepairProspect {
-    let name = &scene.subject.name;
-    let unit = scene.site.unit(name).unwrap_or(name);
+/// Says why `obstacle` keeps the subject from being repaired, and what the operator can do.
+pub(super) fn obstacle_prospect(context: SubjectContext<'_>, obstacle: &RepairObstacle) -> RepairProspect {
+    let name = &context.subject.name;
+    let unit = context.setup.unit(name).unwrap_or(name);
     let check_yourself = format!("Restart it yourself if it hangs. See `zeta-bft explain {name}`.");
 
     match obstacle {
         RepairObstacle::Environment { stays_down: true, .. } => RepairProspect::from_repair_text(NO_STEP)
             .with_step_after_cause("When the cause is fixed, start it.".to_owned()),
         // The advice for a blocked persona says whether a restart helps.
-        RepairObstacle::Environment { .. } if scene.subject.kind == KindName::Persona => RepairProspect::default(),
+        RepairObstacle::Environment { .. } if context.subject.kind == KindName::Persona => RepairProspect::default(),
         RepairObstacle::Environment { .. } | RepairObstacle::NoStep(_) => RepairProspect::from_repair_text(NO_STEP),
         RepairObstacle::ObserveMode { .. } => {
             RepairProspect::from_repair_text("no repair, because this node is in observe mode")
         }
         RepairObstacle::FleetHold => RepairProspect::from_repair_text("no repair, because the fleet is on hold"),
         RepairObstacle::Hold | RepairObstacle::Journal | RepairObstacle::LeftDown { cause: None, .. } => {
-            ladder::state_prospect(scene)
+            ladder::state_prospect(context)
         }
-        RepairObstacle::Freeze => {
-            ladder::state_prospect(scene).with_step_after_cause("Check the host's load, clock and network.".to_owned())
-        }
+        RepairObstacle::Freeze => ladder::state_prospect(context)
+            .with_step_after_cause("Check the host's load, clock and network.".to_owned()),
         // The agents may still judge the unit by its earlier definition.
         RepairObstacle::UnitNotFound => {
-            ladder::state_prospect(scene).with_sole_step(advice::missing_unit_advice(scene.subject, scene.site))
+            ladder::state_prospect(context).with_sole_step(advice::missing_unit_advice(context.subject, context.setup))
         }
 
-        RepairObstacle::Restrained { restraint, exit } => restraint_prospect(scene, restraint, *exit),
+        RepairObstacle::Restrained { restraint, exit } => restraint_prospect(context, restraint, *exit),
         RepairObstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
-            left_down_prospect(scene, cause, *is_job, *is_forgotten)
+            left_down_prospect(context, cause, *is_job, *is_forgotten)
         }
         RepairObstacle::JobRuns => explained_prospect(
             "its job's last run failed, and the next is still running".to_owned(),
@@ -95,9 +95,9 @@ pub(super) fn explained_prospect(text: String, next_step: String) -> RepairProsp
 }
 
 /// Explains a unit that is not restarted because that would do harm. `exit` is set if it has crashed.
-fn restraint_prospect(scene: SubjectContext<'_>, restraint: &Restraint, exit: Option<LastExit>) -> RepairProspect {
-    let name = &scene.subject.name;
-    let unit = scene.site.unit(name).unwrap_or(name);
+fn restraint_prospect(context: SubjectContext<'_>, restraint: &Restraint, exit: Option<LastExit>) -> RepairProspect {
+    let name = &context.subject.name;
+    let unit = context.setup.unit(name).unwrap_or(name);
     let fault = match exit {
         Some(LastExit::Code(status)) if status != 0 => format!("exited with status {status}"),
         Some(LastExit::Signal(signal)) => format!("was killed by signal {signal}"),
@@ -105,57 +105,59 @@ fn restraint_prospect(scene: SubjectContext<'_>, restraint: &Restraint, exit: Op
         None => "fails its health checks".to_owned(),
     };
     let has_exit = matches!(exit, Some(LastExit::Code(1..) | LastExit::Signal(_)));
-    let after_fault = |text, next_step: String| {
+    let explain_fault = |text, next_step: String| {
         RepairProspect { explanation: Some(FaultExplanation { text, has_exit }), ..RepairProspect::default() }
             .with_sole_step(next_step)
     };
     let fix_and_start = format!("See `journalctl -u {unit}`. When it is fixed, run `systemctl start {unit}`.");
 
     match restraint {
-        Restraint::NeedsStopped(other) => after_fault(
+        Restraint::NeedsStopped(other) => explain_fault(
             format!("it {fault}, and a restart would also start {other}, which was shut down"),
             format!("When the work is done, run `systemctl start {other}`. The repair then follows."),
         ),
-        Restraint::NeedsHeld(other) => after_fault(
+        Restraint::NeedsHeld(other) => explain_fault(
             format!("it {fault}, and a restart would also start {other}, which is down and held"),
             format!("When the work is done, start {other} and release its hold. The repair then follows."),
         ),
-        Restraint::WouldStop(other) => after_fault(
+        Restraint::WouldStop(other) => explain_fault(
             format!("it {fault}, and is not restarted because that would stop {other} (Conflicts=)"),
             format!("Decide which of the two should run. To switch, run `systemctl start {unit}`."),
         ),
-        Restraint::PreventsRestart => after_fault(
+        Restraint::PreventsRestart => explain_fault(
             format!("it {fault}, and is not restarted because of its RestartPreventExitStatus="),
             fix_and_start,
         ),
-        Restraint::AnnouncedStop => after_fault(
+        Restraint::AnnouncedStop => explain_fault(
             format!("it reported STOPPING=1 and then {fault}. Its unit was not stopped, and it is not restarted"),
             fix_and_start,
         ),
-        Restraint::Job => {
-            after_fault(format!("its scheduled job {fault}, and is not run again before its next turn"), fix_and_start)
-        }
-        Restraint::Unavailable => explained_prospect(
+        Restraint::TimerJob => explain_fault(
+            format!("its scheduled job {fault}, and is not run again before its next turn"),
+            fix_and_start,
+        ),
+        Restraint::AnswersWithError => explained_prospect(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
                 "See `journalctl -u {unit}`. Only a `ladder` repairs this answer. To restart it now, {}.",
-                advice::systemctl_phrase("restart", name, scene.site)
+                advice::systemctl_phrase("restart", name, context.setup)
             ),
         ),
         Restraint::SlowStart { until } => {
-            delayed_restart_prospect(scene, "its probe has not passed since it started", *until)
+            delayed_restart_prospect(context, "its probe has not passed since it started", *until)
         }
-        Restraint::Unclear { until } => {
-            delayed_restart_prospect(scene, "its probe fails while its process runs", *until)
+        Restraint::DeadOrBusy { until } => {
+            delayed_restart_prospect(context, "its probe fails while its process runs", *until)
         }
     }
 }
 
-fn delayed_restart_prospect(scene: SubjectContext<'_>, why: &str, until: Timestamp) -> RepairProspect {
-    let name = &scene.subject.name;
-    let unit = scene.site.unit(name).unwrap_or(name);
-    let minutes = until.saturating_since(scene.now).as_secs().div_ceil(60);
-    let restart = advice::systemctl_phrase("restart", name, scene.site);
+/// Explains a unit whose restart waits `until` a later time, and how to bring it forward or prevent it.
+fn delayed_restart_prospect(context: SubjectContext<'_>, why: &str, until: Timestamp) -> RepairProspect {
+    let name = &context.subject.name;
+    let unit = context.setup.unit(name).unwrap_or(name);
+    let minutes = until.saturating_since(context.now).as_secs().div_ceil(60);
+    let restart = advice::systemctl_phrase("restart", name, context.setup);
     explained_prospect(
         format!("{why}, so it is restarted only in {minutes} min"),
         format!(
@@ -167,13 +169,13 @@ fn delayed_restart_prospect(scene: SubjectContext<'_>, why: &str, until: Timesta
 
 /// Explains a unit that is down without a crash, although the operator did not ask for that.
 fn left_down_prospect(
-    scene: SubjectContext<'_>,
+    context: SubjectContext<'_>,
     cause: &DownCause,
     is_job: bool,
     is_forgotten: bool,
 ) -> RepairProspect {
-    let name = &scene.subject.name;
-    let unit = scene.site.unit(name).unwrap_or(name);
+    let name = &context.subject.name;
+    let unit = context.setup.unit(name).unwrap_or(name);
     let start = format!("To start it, run `systemctl start {unit}`.");
     let keep_down = if is_forgotten {
         format!("zeta-bft hold {name} --reason TEXT")
@@ -184,12 +186,12 @@ fn left_down_prospect(
 
     let (text, next_step) = match cause {
         DownCause::NeverStarted => ("it has not been started since the node booted".to_owned(), start_or_stop),
-        DownCause::CleanExit if scene.subject.kind == KindName::K3s => (
+        DownCause::CleanExit if context.subject.kind == KindName::K3s => (
             "it exited with status 0, as it does when a component dies, or its failure was reset".to_owned(),
             format!(
                 "{start_or_stop} To have such an exit repaired, set `exit0 = \"fault\"` in {} and {}.",
-                platform().setting_name(&format!("[subjects.{name}]"), &format!("subjects.{name}")),
-                platform().apply_advice()
+                current_platform().setting_name(&format!("[subjects.{name}]"), &format!("subjects.{name}")),
+                current_platform().apply_config_advice()
             ),
         ),
         DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (

@@ -7,22 +7,24 @@ use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RestartBlocker, SubjectFacts};
 
-pub(super) fn plan_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts, plan: &PlannedRepair) -> RepairProspect {
+/// Describes the repair of k3s that is planned for later and how to prevent it, or what blocks it. A runbook that needs
+/// approval is added to that.
+pub(super) fn plan_prospect(context: SubjectContext<'_>, facts: &SubjectFacts, plan: &PlannedRepair) -> RepairProspect {
     let name = facts.name.as_str();
     let planned = |what: &str, at: &Timestamp| {
         let hold = format!("To prevent {what}, run `zeta-bft hold {name} --reason TEXT`.");
-        (format!("{what} is due {}", due_in_text(at.saturating_since(scene.now))), Some(hold))
+        (format!("{what} is due {}", due_in_text(at.saturating_since(context.now))), Some(hold))
     };
     let (repair, step) = match plan {
         PlannedRepair::Restart { at, .. } => planned("a restart", at),
         PlannedRepair::Runbook { name, at } => planned(&format!("runbook {name}"), at),
-        PlannedRepair::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, scene, facts)),
+        PlannedRepair::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, context, facts)),
     };
 
-    let NextAction::RunbookApproval { names, because } = &facts.next else {
+    let NextAction::RunbookApproval { names, because } = &facts.next_action else {
         return RepairProspect::from_repair_text(repair).with_step_after_cause(step);
     };
-    let offer = super::runbook_offer_prospect(scene, names, because.as_deref());
+    let offer = super::runbook_offer_prospect(context, names, because.as_deref());
     let repair = match &offer.repair {
         Some(offer) => format!("{repair}; {offer}"),
         None => repair,
@@ -37,8 +39,8 @@ pub(super) fn plan_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts, pla
 
 fn blocker_text(blocker: RestartBlocker) -> String {
     let why = match blocker {
-        RestartBlocker::Agents(objection) => return format!("no restart, because {}", objection_text(objection)),
-        RestartBlocker::Tried => return "no further restart, because a repair has not helped".to_owned(),
+        RestartBlocker::AgentsObject(objection) => return format!("no restart, because {}", objection_text(objection)),
+        RestartBlocker::StepAlreadyRan => return "no further restart, because a repair has not helped".to_owned(),
         RestartBlocker::Budget(spent) => &spent.to_string(),
         RestartBlocker::Ladder => "its ladder has none left for this fault",
         RestartBlocker::ObserveMode => "this node is in observe mode",
@@ -63,17 +65,19 @@ const fn objection_text(objection: RestartObjection) -> &'static str {
 }
 
 /// How the operator can get the restart despite `blocker`. `None` if there is no advice for it.
-fn blocker_advice(blocker: RestartBlocker, scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<String> {
+fn blocker_advice(blocker: RestartBlocker, context: SubjectContext<'_>, facts: &SubjectFacts) -> Option<String> {
     let name = facts.name.as_str();
     Some(match blocker {
         RestartBlocker::Budget(_) => {
             format!("To allow the restart, run {}.", advice::release_limit_command(name, facts.is_at_shared_limit))
         }
         RestartBlocker::Ladder => {
-            format!("To restart it yourself, {}.", advice::systemctl_phrase("restart", name, scene.site))
+            format!("To restart it yourself, {}.", advice::systemctl_phrase("restart", name, context.setup))
         }
-        RestartBlocker::Agents(RestartObjection::Edited) => "If that change is sound, restart it yourself.".to_owned(),
-        RestartBlocker::Agents(RestartObjection::OthersUnlisted) => {
+        RestartBlocker::AgentsObject(RestartObjection::Edited) => {
+            "If that change is sound, restart it yourself.".to_owned()
+        }
+        RestartBlocker::AgentsObject(RestartObjection::OthersUnlisted) => {
             "If the other servers work, restart it yourself.".to_owned()
         }
         _ => return None,

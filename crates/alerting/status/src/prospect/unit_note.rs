@@ -15,38 +15,38 @@ const MIN_SLOW_JOB_AGE: Duration = Duration::from_secs(10);
 
 /// Explains an agent that systemd restarts in vain. Its peers see only the start job, which waits for the unit's
 /// restart delay.
-pub(super) fn explain_restarting_agent(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
+pub(super) fn explain_restarting_agent(context: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
     let restarts = facts.failing_agent_restarts()?;
     let prospect = explained_prospect(
         "it keeps failing to start".to_owned(),
-        advice::restarting_agent_advice(&scene.subject.name, scene.site),
+        advice::restarting_agent_advice(&context.subject.name, context.setup),
     );
     Some(RepairProspect { repair: Some(format!("systemd has restarted it {} times", restarts.count)), ..prospect })
 }
 
 /// Explains a subject that does not work, and that gets no repair because systemd has a job for it.
-pub(super) fn explain_pending_job(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
-    let excuse = facts.runs.excuse().filter(|excuse| excuse.has_job && scene.now >= excuse.since + MIN_SLOW_JOB_AGE)?;
+pub(super) fn explain_pending_job(context: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
+    let job = facts.runs.excused_wait().filter(|job| job.has_job && context.now >= job.since + MIN_SLOW_JOB_AGE)?;
     let has_other_prospect =
-        !matches!(facts.next, NextAction::Nothing | NextAction::Votes { .. } | NextAction::Paused { .. });
+        !matches!(facts.next_action, NextAction::Nothing | NextAction::Votes { .. } | NextAction::Paused { .. });
     if has_other_prospect || !matches!(facts.health, SubjectHealth::Unproven | SubjectHealth::Down) {
         return None;
     }
 
-    let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
-    let lasted = human_duration(scene.now.saturating_since(excuse.since));
-    let probe = if scene.assessment.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
-    let text = format!("{probe}it {} for at least {lasted}", pending::pending_phrase(excuse.pending));
+    let unit = context.setup.unit(&context.subject.name).unwrap_or(&context.subject.name);
+    let lasted = human_duration(context.now.saturating_since(job.since));
+    let probe = if context.assessment.is_from_probe(context.subject) { "its probe fails, and " } else { "" };
+    let text = format!("{probe}it {} for at least {lasted}", pending::pending_phrase(job.pending));
 
     let repair = Some("no repair while a systemd job is pending".to_owned());
-    Some(RepairProspect { repair, ..explained_prospect(text, pending::next_step(excuse.pending, unit)) })
+    Some(RepairProspect { repair, ..explained_prospect(text, pending::next_step(job.pending, unit)) })
 }
 
 /// Explains what a slow stop waits for. `None` if no stop is slow, or if something else keeps the subject from working.
-pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
+pub(super) fn explain_slow_stop(context: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
     let Some(&UnitNote::SlowStop { stage, until }) = facts.runs.note() else { return None };
-    let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
-    let stopping = match facts.next {
+    let unit = context.setup.unit(&context.subject.name).unwrap_or(&context.subject.name);
+    let stopping = match facts.next_action {
         NextAction::NoRepair(RepairObstacle::StepHangs { step, .. }) => {
             format!("zeta-bft's {step} is still running, and waits for")
         }
@@ -65,8 +65,8 @@ pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts)
     };
     let setting = if stage == StopStage::Aborted { "TimeoutAbortSec=" } else { "TimeoutStopSec=" };
     let limit = match until {
-        Some(until) if until > scene.now => {
-            format!("{setting} ends in {}", human_duration(until.saturating_since(scene.now)))
+        Some(until) if until > context.now => {
+            format!("{setting} ends in {}", human_duration(until.saturating_since(context.now)))
         }
         Some(_) => format!("the service has extended its {setting}"),
         None => format!("{setting}infinity never ends that"),

@@ -27,7 +27,7 @@ pub struct SubjectDetails {
     /// The shell command that repeats that probe, if it is an HTTP request. It comes from the configuration.
     pub probe_command: Option<String>,
     /// Whether a source of the error line has missed its time limit.
-    pub is_error_late: bool,
+    pub has_error_read_timed_out: bool,
     /// Whether the reader is root. To another user, the journal may only seem empty.
     pub is_root: bool,
     pub is_frozen: bool,
@@ -35,7 +35,7 @@ pub struct SubjectDetails {
     pub down_since_ms: Option<u64>,
     pub finding: Option<QuorumFinding>,
     /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
-    pub is_k3s_well: bool,
+    pub do_k3s_probes_pass: bool,
     /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
     pub is_datastore_damaged: bool,
     pub change: Option<K3sChange>,
@@ -64,7 +64,7 @@ pub struct RunDetails {
     /// When its process failed, in Unix milliseconds.
     pub ended_ms: Option<u64>,
     pub error_line: Option<String>,
-    pub quoted: QuotedLineKind,
+    pub error_line_kind: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub port_holder: Option<String>,
     /// The end of its log, if the reader may see that.
@@ -90,7 +90,7 @@ pub struct QuorumFinding {
     pub cause: String,
     pub advice: Option<String>,
     /// The log line or the answer on which it rests.
-    pub seen: Option<String>,
+    pub evidence_line: Option<String>,
     /// Whether a check has run and failed, even if its failures do not count yet.
     pub is_fault: bool,
     /// False if no rule of k3s matches.

@@ -37,10 +37,10 @@ pub struct FaultEvidence {
 
 impl FaultEvidence {
     /// Selects, from the subject's details, the evidence that belongs to its present fault.
-    pub(super) fn select(case: AssessedSituation<'_>) -> Self {
-        let details = case.details;
+    pub(super) fn select(assessed: AssessedSituation<'_>) -> Self {
+        let details = assessed.details;
         let failed_tick = details.ticks.as_ref().and_then(|ticks| ticks.failure.clone());
-        let run = case.relevant_failed_run().or(failed_tick).unwrap_or_default();
+        let run = assessed.relevant_failed_run().or(failed_tick).unwrap_or_default();
 
         let (exit_code, signal) = match details.last_exit {
             Some(LastExit::Code(code)) => (run.exit_code.or(Some(code)), run.signal),
@@ -50,27 +50,28 @@ impl FaultEvidence {
 
         // A service's next start is probed too, and that probe says nothing about the run that failed. For k3s, the
         // agents know best which of its log lines apply.
-        let seen = case.relevant_finding().and_then(|finding| finding.seen.clone());
-        let is_k3s = case.situation.subject.kind == KindName::K3s;
-        let own_line = if is_k3s { seen.or(run.error_line.clone()) } else { run.error_line.clone().or(seen) };
-        let error_line = case.underlying.and_then(|problem| problem.error.clone()).or(own_line);
-        let is_last_line = run.quoted != QuotedLineKind::Error && error_line == run.error_line;
+        let agents_line = assessed.relevant_finding().and_then(|finding| finding.evidence_line.clone());
+        let is_k3s = assessed.situation.subject.kind == KindName::K3s;
+        let subject_line =
+            if is_k3s { agents_line.or(run.error_line.clone()) } else { run.error_line.clone().or(agents_line) };
+        let error_line = assessed.underlying.and_then(|problem| problem.error.clone()).or(subject_line);
+        let is_last_line = run.error_line_kind != QuotedLineKind::Error && error_line == run.error_line;
 
-        let is_silent = |run: &RunDetails| run.error_line.is_none() || run.quoted == QuotedLineKind::UsualLine;
+        let is_silent = |run: &RunDetails| run.error_line.is_none() || run.error_line_kind == QuotedLineKind::UsualLine;
         let is_silent_exit = details.failed_run.as_ref().is_some_and(is_silent)
             && exit_code.is_some_and(|code| code != 0)
-            && case.situation.subject.kind == KindName::Unit;
-        let logged = details.probed_run.as_ref().and_then(|run| run.error_line.as_deref());
-        let sees_journal = case.situation.page.is_some() || details.is_root;
+            && assessed.situation.subject.kind == KindName::Unit;
+        let probed_run_error = details.probed_run.as_ref().and_then(|run| run.error_line.as_deref());
+        let sees_journal = assessed.situation.page.is_some() || details.is_root;
         let has_no_error = sees_journal && (details.probed_run.is_some() || is_silent_exit);
-        let log = match logged {
+        let log = match probed_run_error {
             Some(line) => Some(untrusted::safe_quote(line)),
             None if has_no_error => Some(NO_ERROR_LOGGED.to_owned()),
             None => None,
         };
 
         Self {
-            is_error_unread: error_line.is_none() && details.is_error_late,
+            is_error_unread: error_line.is_none() && details.has_error_read_timed_out,
             error_line,
             is_last_line,
             log,
@@ -105,12 +106,15 @@ impl<'a> AssessedSituation<'a> {
                 self.situation.page.is_some() && self.assessment.health == Health::Unknown && self.underlying.is_none();
 
             let is_unconfirmed = finding.is_fault && finding.has_rule && (may_pass || is_overdue);
-            (self.assessment.has_fault() || is_unconfirmed) && !(is_looping && self.details.is_k3s_well)
+            (self.assessment.has_fault() || is_unconfirmed) && !(is_looping && self.details.do_k3s_probes_pass)
         };
         (applies || self.details.is_datastore_damaged).then_some(finding)
     }
 
     /// The unit's failed run, unless it belongs to an earlier fault.
+    ///
+    /// It counts while the unit is down or in a crash loop, and briefly after a crash while its health is unknown. Of a
+    /// k3s that runs again, only the process that held its port is kept.
     fn relevant_failed_run(self) -> Option<RunDetails> {
         let subject = self.situation.subject;
         if self.details.last_exit == Some(LastExit::Dependency) {
@@ -130,10 +134,9 @@ impl<'a> AssessedSituation<'a> {
             return None;
         }
 
-        match subject.kind.known() {
-            Some(KindName::K3s) => Some(RunDetails { port_holder: run.port_holder, ..RunDetails::default() }),
-            _ if self.assessment.health == Health::Unknown => Some(run),
-            _ => None,
+        if subject.kind.known() == Some(KindName::K3s) {
+            return Some(RunDetails { port_holder: run.port_holder, ..RunDetails::default() });
         }
+        (self.assessment.health == Health::Unknown).then_some(run)
     }
 }

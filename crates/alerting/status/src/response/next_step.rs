@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::prospect::Instruction;
 
+/// What the operator should do next, with the agents' finding that leads to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextStep {
     /// What the agents have found, without a full stop. It is left out where a headline says it.
@@ -23,10 +24,11 @@ impl NextStep {
     }
 }
 
-pub(super) fn decide_attention_and_step(case: AssessedSituation<'_>) -> (Option<Attention>, NextStep) {
+/// Decides whether a person must act, and builds the next step: the agents' finding and its advice, then our own step.
+pub(super) fn decide_attention_and_step(assessed: AssessedSituation<'_>) -> (Option<Attention>, NextStep) {
     // The warden's explanation is more exact than a finding.
-    let finding = if case.situation.prospect.explanation.is_some() { None } else { case.relevant_finding() };
-    let (attention, step) = choose_step(case, finding.is_some());
+    let finding = if assessed.situation.prospect.explanation.is_some() { None } else { assessed.relevant_finding() };
+    let (attention, step) = choose_step(assessed, finding.is_some());
 
     let advice = join_sentences([finding.and_then(|finding| finding.advice.clone()), step]);
     let next_step = NextStep { finding: finding.map(|finding| finding.cause.clone()), advice };
@@ -34,63 +36,72 @@ pub(super) fn decide_attention_and_step(case: AssessedSituation<'_>) -> (Option<
 }
 
 /// Whether a person must act, and the step that follows any advice in the agents' finding.
-fn choose_step(case: AssessedSituation<'_>, has_finding: bool) -> (Option<Attention>, Option<String>) {
-    let AssessedSituation { situation, assessment, .. } = case;
+///
+/// A frozen unit, a lost quorum, a missing vote, an underlying problem or a stopped executor decides both, in that
+/// order. Otherwise the step comes from the fault's cause and the repair's prospect.
+fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<Attention>, Option<String>) {
+    let AssessedSituation { situation, assessment, .. } = assessed;
     let copy_from = |problem: &Problem| (Some(problem.attention()), problem.next_step.clone());
 
-    if case.details.is_frozen && assessment.health == Health::Stopped {
-        return (Some(Attention::IfUnintended), remedy::remedy_text(case));
+    if assessed.details.is_frozen && assessment.health == Health::Stopped {
+        return (Some(Attention::IfUnintended), remedy::remedy_text(assessed));
     }
     if assessment.health == Health::Unknown
-        && let Some(no_quorum) = case.find_problem(ProblemKind::NoQuorum)
+        && let Some(no_quorum) = assessed.find_problem(ProblemKind::NoQuorum)
     {
         return copy_from(no_quorum);
     }
     if situation.page.is_some_and(|page| matches!(page.cause, PageCause::NoVote | PageCause::Equivocation)) {
-        return (Some(Attention::Needed), case.missing_vote_problem().and_then(|problem| problem.next_step.clone()));
+        return (
+            Some(Attention::Needed),
+            assessed.missing_vote_problem().and_then(|problem| problem.next_step.clone()),
+        );
     }
-    if let Some(problem) = case.underlying {
+    if let Some(problem) = assessed.underlying {
         return if has_finding { (Some(problem.attention()), None) } else { copy_from(problem) };
     }
-    if let Some(executor) = case.executor_down_problem() {
+    if let Some(executor) = assessed.executor_down_problem() {
         return copy_from(executor);
     }
 
     let usual_step = |instruction| {
-        case.restore_cli_advice()
-            .or(case.missing_votes_advice())
-            .or(join_sentences([remedy::remedy_text(case), instruction]))
+        assessed
+            .restore_cli_advice()
+            .or(assessed.missing_votes_advice())
+            .or(join_sentences([remedy::remedy_text(assessed), instruction]))
     };
     let step = match &situation.prospect.instruction {
         Some(Instruction::Only(step)) => Some(step.clone()),
         Some(Instruction::AfterCause(step)) => usual_step(Some(step.clone())),
         None => usual_step(None),
     };
-    let is_symptom = case.listing.is_some_and(|(kind, _)| kind == ProblemKind::Unknown);
+    let is_symptom = assessed.listing.is_some_and(|(kind, _)| kind == ProblemKind::Unknown);
     let step = step.map(|step| if is_symptom { slowness::prepend_load_advice(situation.problems, step) } else { step });
 
-    let attention = needed_attention(case, step.is_some() || has_finding);
+    let attention = needed_attention(assessed, step.is_some() || has_finding);
     let shows_probe = attention != Some(Attention::NotYet) && step.is_some();
-    let probe = if shows_probe { case.details.probe_command.as_ref() } else { None };
+    let probe = if shows_probe { assessed.details.probe_command.as_ref() } else { None };
     (attention, join_sentences([step, probe.map(|command| format!("To repeat the probe, run `{command}`."))]))
 }
 
-fn needed_attention(case: AssessedSituation<'_>, has_step: bool) -> Option<Attention> {
-    let situation = case.situation;
+/// Whether a person must act, as the repair's prospect or else the kind of problem says. A page about a subject that is
+/// up again, and a hold, take precedence. `None` if the subject has no problem.
+fn needed_attention(assessed: AssessedSituation<'_>, has_step: bool) -> Option<Attention> {
+    let situation = assessed.situation;
     // If a subject that is up again fails again, no further page follows. So only the resolved notice may say that no
     // action is needed.
     if let Some(raised) = situation.page.and_then(|page| page.outage)
-        && case.is_up()
+        && assessed.is_up()
         && !has_step
     {
         return Some(if raised.needs_person { Attention::Needed } else { Attention::IfItLasts });
     }
 
-    if case.hold_while_down().is_some() {
+    if assessed.hold_while_down().is_some() {
         return Some(Attention::IfUnintended);
     }
 
-    let (kind, severity) = case.listing?;
+    let (kind, severity) = assessed.listing?;
     Some(situation.prospect.attention.unwrap_or(Attention::default_for(kind, severity)))
 }
 
@@ -111,7 +122,7 @@ impl<'a> AssessedSituation<'a> {
 
     /// The step that brings back the agents whose votes the subject's repair lacks.
     fn missing_votes_advice(self) -> Option<String> {
-        let lacks_votes = self.needs_step() && self.situation.subject.margin < 0;
+        let lacks_votes = self.needs_repair_step() && self.situation.subject.margin < 0;
         if !lacks_votes {
             return None;
         }
@@ -131,12 +142,14 @@ impl<'a> AssessedSituation<'a> {
         let step = self.find_problem(ProblemKind::BadUpdate)?.next_step.clone()?;
         let since_ms = self.span().map_or(u64::MAX, OutageSpan::start_ms);
         let receipts = self.details.receipts.as_deref().unwrap_or_default();
-        if tried::has_failed_rollback(receipts, since_ms..u64::MAX, self.situation.site) {
+        if tried::has_failed_rollback(receipts, since_ms..u64::MAX, self.situation.setup) {
             return Some(format!("First fix what the failed rollback reports, or install the CLI again. {step}"));
         }
         Some(step)
     }
 
+    /// Whether zeta-bft will not repair the subject now: the node only observes, repairs are held, or votes are
+    /// missing.
     fn is_repair_withheld(self) -> bool {
         let subject = self.situation.subject;
         self.situation.view.mode == Mode::Observe || subject.held_by.is_some() || subject.margin < 0

@@ -13,14 +13,16 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_settings::duration::human_duration;
 
+/// What a page is about, which decides how its text is written.
 pub(crate) enum PageConcern {
     Problem(Problem),
-    /// The problem that lists a subject's state. Its page is decided again at delivery, by [`respond`](super::respond).
+    /// The problem that lists a subject's state. Its page is decided again at delivery, by
+    /// [`decide_response`](super::decide_response).
     Subject(Problem),
 }
 
 /// Finds or builds the problem that `page` is about.
-pub(crate) fn page_concern(
+pub(crate) fn find_page_concern(
     page: &DuePage,
     cause: PageCause,
     overview: &NodeOverview,
@@ -29,7 +31,7 @@ pub(crate) fn page_concern(
 ) -> PageConcern {
     use PageCause::*;
 
-    let is_paged = |problem: &&Problem| problem.to_listed().is_some_and(|listed| listed.topic == page.topic);
+    let is_paged = |problem: &&Problem| problem.to_listed_problem().is_some_and(|listed| listed.topic == page.topic);
     if let Some(listed) = overview.problems.iter().find(is_paged) {
         return PageConcern::Problem(if cause == Journal { with_short_next_step(listed) } else { listed.clone() });
     }
@@ -40,7 +42,7 @@ pub(crate) fn page_concern(
 
     PageConcern::Problem(match cause {
         JournalWaits => {
-            let text = facts.journal.as_ref().map(ToString::to_string).unwrap_or_default();
+            let text = facts.journal_fault.as_ref().map(ToString::to_string).unwrap_or_default();
             error_problem(text, "Look for disk errors in `journalctl -k`.")
         }
         MassAccusation => error_problem("most subjects are reported down at once", advice::CHECK_HOST),
@@ -88,7 +90,7 @@ fn unlisted_problem(cause: PageCause) -> Problem {
 
 /// The problem that lists the subject's health and repair. Without a quorum, only a subject that is down is listed.
 fn subject_problem(overview: &NodeOverview, name: &str) -> Problem {
-    if let Some(problem) = overview.state_problem(name) {
+    if let Some(problem) = overview.health_or_repair_problem(name) {
         return problem.clone();
     }
 
@@ -111,22 +113,28 @@ fn agent_problem(name: &str, overview: &NodeOverview) -> Problem {
     overview.problems.iter().find(is_of_vote).cloned().unwrap_or_else(|| subject_problem(overview, name))
 }
 
-fn missing_vote_problem(name: &str, lasted: Duration, overview: &NodeOverview) -> Problem {
-    let stuck = overview.view.subjects.iter().filter(|subject| subject.margin < 0 && subject.kind != KindName::Agent);
-    let effect = match &Vec::from_iter(stuck.map(|subject| subject.name.as_str()))[..] {
+/// The problem of an agent that has had no vote for the time `lasted`. It names the subjects that now lack votes.
+fn missing_vote_problem(agent: &str, lasted: Duration, overview: &NodeOverview) -> Problem {
+    let lacking_votes =
+        overview.view.subjects.iter().filter(|subject| subject.margin < 0 && subject.kind != KindName::Agent);
+    let effect = match &Vec::from_iter(lacking_votes.map(|subject| subject.name.as_str()))[..] {
         [] => "which can block repairs".to_owned(),
         names => format!("so {} cannot be repaired", names.join(", ")),
     };
 
-    let text =
-        format!("the agent of {} has been unable to vote for {}, {effect}", persona_name(name), human_duration(lasted));
-    Problem { text, attention: Some(Attention::Needed), ..agent_problem(name, overview) }
+    let text = format!(
+        "the agent of {} has been unable to vote for {}, {effect}",
+        persona_name(agent),
+        human_duration(lasted)
+    );
+    Problem { text, attention: Some(Attention::Needed), ..agent_problem(agent, overview) }
 }
 
+/// The warning that `agent` reports a fault in subjects that the other agents see up.
 fn dissent_problem(agent: &str, facts: &WardenFacts) -> Problem {
     let persona = persona_name(agent);
-    let own = facts.dissents.iter().filter(|(accuser, _)| accuser.as_str() == persona);
-    let subjects: Vec<_> = own.map(|(_, subject)| subject.as_str()).collect();
+    let accusations = facts.dissents.iter().filter(|(accuser, _)| accuser.as_str() == persona);
+    let subjects: Vec<_> = accusations.map(|(_, subject)| subject.as_str()).collect();
 
     let text =
         format!("the agent of {persona} reports a fault in {}, which the other agents see up", subjects.join(", "));

@@ -37,14 +37,14 @@ pub(crate) enum HeadlineCause {
 
 impl ObservedOutage {
     /// What is observed now of the outage that `page` was raised for. `None` if it is not about an outage.
-    pub(super) fn for_page(case: AssessedSituation<'_>, page: PageInDelivery<'_>) -> Option<Self> {
-        let AssessedSituation { situation: SubjectSituation { view, subject, .. }, assessment, .. } = case;
+    pub(super) fn for_page(assessed: AssessedSituation<'_>, page: PageInDelivery<'_>) -> Option<Self> {
+        let AssessedSituation { situation: SubjectSituation { view, subject, .. }, assessment, .. } = assessed;
         let raised = page.outage?;
-        let is_up = case.is_up();
+        let is_up = assessed.is_up();
 
         // The agents may not have reported since a restart.
         let is_unknown = assessment.health == Health::Unknown && assessment.first_tick != Some(FirstTick::Failed);
-        let outage = if is_up || is_unknown || case.explanation().is_some() {
+        let outage = if is_up || is_unknown || assessed.explanation().is_some() {
             raised.clone()
         } else {
             OutageHeadline {
@@ -52,19 +52,21 @@ impl ObservedOutage {
                 ..OutageHeadline::for_subject(view, subject, assessment, page.cause)
             }
         };
-        Some(Self { outage, cause: outage_cause(case), is_up_again: is_up && page.cause != PageCause::CrashLoop })
+        Some(Self { outage, cause: outage_cause(assessed), is_up_again: is_up && page.cause != PageCause::CrashLoop })
     }
 }
 
-fn outage_cause(case: AssessedSituation<'_>) -> HeadlineCause {
-    let AssessedSituation { situation: SubjectSituation { subject, .. }, details, assessment, .. } = case;
+/// Chooses the most exact cause for the headline: the warden's explanation, then the finding of a rule of k3s, then a
+/// halted persona's note, and otherwise the agents' reason.
+fn outage_cause(assessed: AssessedSituation<'_>) -> HeadlineCause {
+    let AssessedSituation { situation: SubjectSituation { subject, .. }, details, assessment, .. } = assessed;
     let finding = details
         .finding
         .as_ref()
         .filter(|finding| finding.has_rule && (finding.is_fault || assessment.asks_for_person()));
     let halt = details.notes.settings.first().filter(|note| note.exposure == Some(RestrictionExposure::Halted));
 
-    match (case.explanation(), finding, halt) {
+    match (assessed.explanation(), finding, halt) {
         (Some(explanation), ..) => {
             let has_answer = finding.is_some() && subject.kind == KindName::Unit && !explanation.has_exit;
             HeadlineCause::Explained { explanation: explanation.clone(), has_answer }
@@ -79,11 +81,12 @@ fn outage_cause(case: AssessedSituation<'_>) -> HeadlineCause {
 }
 
 impl<'a> AssessedSituation<'a> {
+    /// Whether the subject works and needs no person. A k3s that runs after a crash loop counts once its probes pass.
     pub(super) fn is_up(self) -> bool {
         let runs_after_loop =
             self.assessment.reason == Some(Reason::AutoRestart) && self.situation.subject.pid.is_some();
         (self.assessment.health == Health::Ok && !self.assessment.asks_for_person())
-            || (runs_after_loop && self.details.is_k3s_well)
+            || (runs_after_loop && self.details.do_k3s_probes_pass)
     }
 
     /// The warden's explanation, unless the agents see the subject work or start.
@@ -102,16 +105,16 @@ pub(super) fn listed_kind_and_severity(
     assessment: HealthAssessment,
 ) -> Option<(ProblemKind, Severity)> {
     let SubjectSituation { view, subject, prospect, .. } = situation;
-    let is_idle = wording::is_repair_idle(subject);
+    let is_repair_idle = wording::is_repair_idle(subject);
     let is_explained = prospect.explanation.is_some();
 
     Some(match (assessment.health, assessment.first_tick) {
-        (Health::Ok, _) if is_idle && prospect.repair.is_some() => (ProblemKind::Repair, Severity::Notice),
-        (Health::Ok, _) if is_idle => return None,
-        (_, Some(FirstTick::Running)) if is_idle => (ProblemKind::Starting, Severity::Notice),
+        (Health::Ok, _) if is_repair_idle && prospect.repair.is_some() => (ProblemKind::Repair, Severity::Notice),
+        (Health::Ok, _) if is_repair_idle => return None,
+        (_, Some(FirstTick::Running)) if is_repair_idle => (ProblemKind::Starting, Severity::Notice),
         (Health::Ok, _) | (_, Some(FirstTick::Running)) => (ProblemKind::Repair, Severity::Warning),
         (_, Some(FirstTick::Failed)) => (ProblemKind::NoGoodTick, Severity::Error),
-        _ if assessment.awaits_cli() => (ProblemKind::NoGoodTick, Severity::Warning),
+        (Health::Blocked, _) if assessment.awaits_cli() => (ProblemKind::NoGoodTick, Severity::Warning),
         (Health::Failing, _) => (ProblemKind::Failing, Severity::Error),
         (Health::Blocked, _) => (ProblemKind::Blocked, Severity::Warning),
         // The agents report it as stopped or cannot vote, but the warden knows that it is down.
@@ -121,22 +124,24 @@ pub(super) fn listed_kind_and_severity(
         {
             (ProblemKind::Failing, Severity::Error)
         }
-        _ if assessment.is_declared_stopped(subject) => (ProblemKind::Stopped, Severity::Notice),
+        (Health::Stopped, _) if assessment.is_declared_stopped(subject) => (ProblemKind::Stopped, Severity::Notice),
         (Health::Stopped, _) => (ProblemKind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (ProblemKind::Unknown, Severity::Warning),
     })
 }
 
-pub(super) fn summary_line(case: AssessedSituation<'_>) -> String {
-    let health = health_summary(case);
-    let Some(hold) = case.hold_while_down() else { return health };
+/// One line on the subject's health. If it is down under the operator's hold, the line also says who holds it.
+pub(super) fn summary_line(assessed: AssessedSituation<'_>) -> String {
+    let health = health_summary(assessed);
+    let Some(hold) = assessed.hold_while_down() else { return health };
 
-    let state = if case.assessment.has_exited(case.situation.subject) { "is down" } else { "does not work" };
+    let state = if assessed.assessment.has_exited(assessed.situation.subject) { "is down" } else { "does not work" };
     format!("{health}. It is held by {}, and {state}", wording::holder_name(hold))
 }
 
-fn health_summary(case: AssessedSituation<'_>) -> String {
-    let AssessedSituation { situation: SubjectSituation { subject, prospect, .. }, assessment, listing, .. } = case;
+/// Says how the subject is: in the warden's explanation if there is one, and otherwise as the agents report it.
+fn health_summary(assessed: AssessedSituation<'_>) -> String {
+    let AssessedSituation { situation: SubjectSituation { subject, prospect, .. }, assessment, listing, .. } = assessed;
     let name = &subject.name;
     // The agents sign no reason for a fault of k3s until several samples have confirmed it.
     let awaits_known_fix = subject.kind == KindName::K3s
@@ -144,7 +149,7 @@ fn health_summary(case: AssessedSituation<'_>) -> String {
         && wording::is_repair_idle(subject)
         && prospect.attention == Some(Attention::NotYet);
 
-    match (case.explanation(), listing) {
+    match (assessed.explanation(), listing) {
         (Some(explanation), Some((ProblemKind::Unknown, _))) => format!("{name}: health unknown: {}", explanation.text),
         (Some(explanation), Some((kind, _))) => format!("{name}: {kind}: {}", explanation.text),
         (_, Some(_)) if assessment.health == Health::Ok && assessment.asks_for_person() => {

@@ -30,7 +30,7 @@ fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
 }
 
 fn lines(cause: PageCause, page: &PageText) -> Vec<String> {
-    page.lines(PageLayout { start: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
+    page.lines(PageLayout { headline_prefix: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
 }
 
 #[test]
@@ -111,7 +111,8 @@ fn k3s_is_not_called_unchecked_while_its_known_fix_is_planned() {
     example.facts.health = SubjectHealth::Unproven;
     assert_eq!(example.listed().text, "k3s: health unknown: it cannot be checked");
 
-    example.facts.plan = Some(PlannedRepair::Restart { at: now() + Duration::from_secs(40), is_known_fix: true });
+    example.facts.planned_repair =
+        Some(PlannedRepair::Restart { at: now() + Duration::from_secs(40), is_known_fix: true });
     let problem = example.listed();
     assert_eq!(problem.text, "k3s: a check fails, and its repair is planned");
     assert_eq!(problem.repair.as_deref(), Some("a restart is due in 40 s"));

@@ -10,18 +10,23 @@ use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
-pub(crate) const NOTHING: &str = "nothing";
+pub(crate) const NOTHING_TRIED: &str = "nothing";
 const RESTART: &str = ActionKind::Restart.as_str();
 
 /// Lists the repairs that ran in an incident, such as `3 restarts, run (failed: "no such file")`.
 ///
 /// `receipts` are the subject's recent ones, oldest first, and `incident_ms` is when its incident began and ended. A
 /// step that is still `running` has no receipt yet.
-pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &LocalSetup) -> String {
-    let steps = steps_of_incident(receipts, incident_ms, site);
+pub fn summary(
+    receipts: &[HistoryEntry],
+    incident_ms: Range<u64>,
+    running: Option<&str>,
+    setup: &LocalSetup,
+) -> String {
+    let steps = steps_of_incident(receipts, incident_ms, setup);
 
     let mut counts: Vec<(String, usize)> = Vec::new();
-    for name in steps.iter().filter_map(|entry| step_name(entry, site)) {
+    for name in steps.iter().filter_map(|entry| step_name(entry, setup)) {
         match counts.iter_mut().find(|(known, _)| *known == name) {
             Some((_, count)) => *count += 1,
             None => counts.push((name, 1)),
@@ -39,7 +44,7 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
             remarks.push(format!("{count} times"));
         }
         if let Some(entry) = failed
-            && site.steps.name(entry) == name
+            && setup.steps.name(entry) == name
         {
             remarks.push(format!("failed: {}", untrusted::safe_quote(&end_of_output(&entry.detail))));
         }
@@ -47,7 +52,7 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
         if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
     };
     let steps = counts.into_iter().map(describe).chain(running.map(|name| format!("{name} (still running)")));
-    steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| NOTHING.to_owned())
+    steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| NOTHING_TRIED.to_owned())
 }
 
 /// The last error of a step's output, and its last line. The first of several lines is skipped, because it begins with
@@ -58,14 +63,15 @@ fn end_of_output(detail: &str) -> String {
 }
 
 /// Whether the last rollback of the incident has failed.
-pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> bool {
-    let steps = steps_of_incident(receipts, incident_ms, site);
-    let last = steps.iter().rfind(|entry| site.steps.name(entry) == "rollback");
+pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, setup: &LocalSetup) -> bool {
+    let steps = steps_of_incident(receipts, incident_ms, setup);
+    let last = steps.iter().rfind(|entry| setup.steps.name(entry) == "rollback");
     last.is_some_and(|entry| entry.outcome == Some(Known(ActionOutcome::Failed)))
 }
 
-fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> Vec<HistoryEntry> {
-    let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
+/// The entries of `receipts` that record a step which ran during the incident.
+fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, setup: &LocalSetup) -> Vec<HistoryEntry> {
+    let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, setup).is_some()).cloned().collect();
     receipts::incident_steps(&steps, incident_ms).to_vec()
 }
 
@@ -83,7 +89,7 @@ fn is_restart(entry: &HistoryEntry) -> bool {
 }
 
 /// The display name of the step that `entry` records. `None` if the entry is not about a step that ran.
-fn step_name(entry: &HistoryEntry, site: &LocalSetup) -> Option<String> {
+fn step_name(entry: &HistoryEntry, setup: &LocalSetup) -> Option<String> {
     if !matches!(entry.outcome, Some(Known(ActionOutcome::Ok | ActionOutcome::Failed | ActionOutcome::Inferred))) {
         return None;
     }
@@ -95,7 +101,7 @@ fn step_name(entry: &HistoryEntry, site: &LocalSetup) -> Option<String> {
         };
     }
 
-    let name = if is_restart(entry) { RESTART } else { site.steps.name(entry) };
+    let name = if is_restart(entry) { RESTART } else { setup.steps.name(entry) };
     Some(name.to_owned())
 }
 

@@ -57,7 +57,7 @@ pub struct RunbookRecord {
 
 /// A line of the history, split around its outcome so that a terminal can colour that.
 #[derive(Debug)]
-pub struct LineParts {
+pub struct HistoryLineParts {
     pub before: String,
     pub outcome: String,
     pub after: String,
@@ -103,7 +103,7 @@ impl RunbookRecord {
             }
             RunbookEvent::UndoStarted(None) | RunbookEvent::UndoRan => Self {
                 event: RunbookEventKind::Undo,
-                undone_because: saved.acting_transaction().and_then(|open| open.failure.clone()),
+                undone_because: saved.running_transaction().and_then(|open| open.failure.clone()),
                 ..blank
             },
             RunbookEvent::Expired(order) => {
@@ -170,11 +170,12 @@ impl RunbookRecord {
 
     /// The headline, followed by the episode, who ordered or chose the action, and the command's output.
     pub fn line(&self) -> String {
-        let LineParts { before, outcome, after } = self.line_parts();
+        let HistoryLineParts { before, outcome, after } = self.line_parts();
         before + &outcome + &after
     }
 
-    pub fn line_parts(&self) -> LineParts {
+    /// The history line, split around its outcome: the headline, and then the episode, the authority and the output.
+    pub fn line_parts(&self) -> HistoryLineParts {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
             (Some(OperatorOrderView { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", safe_quote(reason)),
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
@@ -183,7 +184,7 @@ impl RunbookRecord {
         };
         let (before, outcome) = self.headline_parts();
         let after = format!(" (episode {}{authority}){}", self.receipt.episode, self.output_suffix());
-        LineParts { before, outcome: outcome.to_owned(), after }
+        HistoryLineParts { before, outcome: outcome.to_owned(), after }
     }
 
     /// The first line of the receipt's detail. A failure also gets the last line, where a command's error usually is.
@@ -209,6 +210,8 @@ impl RunbookRecord {
     }
 }
 
+/// The lines that show what the models were asked: the fault, the repairs tried, the runbooks offered, and the start of
+/// the evidence.
 fn question_lines(question: &ModelQuestion) -> Vec<String> {
     let fault: Vec<_> = question.fault.iter().chain(&question.reason).cloned().collect();
     let facts = [("Fault", &fault), ("Tried", &question.tried)].into_iter().filter(|(_, items)| !items.is_empty());

@@ -24,7 +24,7 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 
     let tracker = tracker();
     tracker.set_facts(WardenFacts { subjects, ..WardenFacts::default() });
-    tracker.set_starts(zeta_bft_alerter::ProblemStarts {
+    tracker.set_problem_starts(zeta_bft_alerter::ProblemStarts {
         outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
         problems: [(Topic::for_node("no_quorum"), 2000)].into(),
         ..Default::default()
@@ -43,23 +43,27 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     let facts = facts_with(NextAction::Votes { delay: Duration::ZERO, lacks_voters: true });
     let tracker = tracker();
     tracker.set_facts(facts.clone());
-    assert_eq!(tracked(&tracker, &view, now(), 0).state_problem("otto"), None, "the agents may be about to report");
+    assert_eq!(
+        tracked(&tracker, &view, now(), 0).health_or_repair_problem("otto"),
+        None,
+        "the agents may be about to report"
+    );
 
     let overview = after_start(&tracker, &view);
     assert_eq!(kinds(&overview), [ProblemKind::NoQuorum, ProblemKind::Failing, ProblemKind::Agent, ProblemKind::Agent]);
     assert!(overview.problems[0].text.ends_with("The health of lior, vera is unknown"), "{overview:?}");
-    let otto = overview.state_problem("otto").unwrap();
+    let otto = overview.health_or_repair_problem("otto").unwrap();
     assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
 
     let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("no_quorum") };
     let severity = zeta_bft_alerter::PageSeverity::Critical;
     let page = DuePage {
         topic,
-        why: PageTrigger::First,
+        trigger: PageTrigger::First,
         severity,
         since_ms: 5000,
         is_only_noticed: false,
-        earlier: None,
+        earlier_spells: None,
         needs_person: true,
     };
     let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000).to_string();
@@ -78,7 +82,7 @@ fn a_lost_quorum_has_the_next_steps_of_two_agents_and_points_to_the_rest() {
         }
 
         let tracker = ProblemTracker::new(LocalSetup::from_policy(Some(&policy), true), now());
-        tracker.set_surveyed(Vec::new());
+        tracker.set_surveyed_problems(Vec::new());
         let step = after_start(&tracker, view).problems.remove(0).next_step.unwrap();
         ["restart lior-", "restart otto-", "restart vera-", "zeta-bft status"].map(|part| step.contains(part))
     };

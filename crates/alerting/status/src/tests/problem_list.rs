@@ -98,7 +98,7 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
 fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     let tracker = tracker();
     let spells = Some(zeta_bft_alerter::BadSpells { since_ms: 60_000, down_ms: 540_000 });
-    tracker.set_starts(zeta_bft_alerter::ProblemStarts {
+    tracker.set_problem_starts(zeta_bft_alerter::ProblemStarts {
         open_pages: [("otto".into(), spells)].into(),
         ..Default::default()
     });

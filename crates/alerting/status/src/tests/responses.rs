@@ -20,7 +20,7 @@ fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
         let overview = tracked(&tracker(), view, now(), 0);
         let unlisted =
             Problem::new(ProblemKind::Unknown, Severity::Warning, "", "").with_subject("otto").with_start(Some(0));
-        let problem = overview.state_problem("otto").unwrap_or(&unlisted);
+        let problem = overview.health_or_repair_problem("otto").unwrap_or(&unlisted);
         outage::OutageHeadline::for_problem(&overview.view, problem, cause)
             .map(|outage| outage.headline(" for 3 min", outage.why.as_deref()))
     };
@@ -46,14 +46,20 @@ fn a_repair_is_announced_only_while_it_is_possible() {
 
     let advice = |next, aborts: bool, others: Vec<Problem>, view: &WardenView| {
         let tracker = tracker();
-        tracker.set_surveyed(others);
+        tracker.set_surveyed_problems(others);
         tracker.set_facts(facts_with(next));
 
         let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
-        let at = ViewContext { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now: now() };
+        let at = ViewContext {
+            roster: &roster(),
+            policy: &policy(),
+            is_isolated: true,
+            has_disk_trouble: false,
+            now: now(),
+        };
         let overview =
             tracker.overview(view_without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
-        let Problem { repair, next_step, .. } = overview.state_problem("otto").unwrap().clone();
+        let Problem { repair, next_step, .. } = overview.health_or_repair_problem("otto").unwrap().clone();
         format!("{}. {}", repair.unwrap_or_default(), next_step.unwrap())
     };
 
@@ -85,7 +91,7 @@ fn the_listed_repair_is_the_plan() {
     use zeta_bft_core::protocol::forecast::RestartObjection;
 
     let at = now() + Duration::from_mins(4);
-    let unlisted = RestartBlocker::Agents(RestartObjection::OthersUnlisted);
+    let unlisted = RestartBlocker::AgentsObject(RestartObjection::OthersUnlisted);
     for (plan, action, repair) in [
         (PlannedRepair::Restart { at, is_known_fix: false }, "if_it_lasts", "a restart is due in 4 min"),
         (
@@ -100,13 +106,13 @@ fn the_listed_repair_is_the_plan() {
         ),
     ] {
         let mut facts = facts_with(NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
-        facts.subjects[0].plan = Some(plan);
+        facts.subjects[0].planned_repair = Some(plan);
         let tracker = tracker();
         tracker.set_facts(facts);
 
         let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
         let overview = tracked(&tracker, &view, now(), 9000);
-        let problem = overview.state_problem("otto").unwrap();
+        let problem = overview.health_or_repair_problem("otto").unwrap();
         assert_eq!((problem.attention().as_str(), problem.repair.as_deref()), (action, Some(repair)));
     }
 }
@@ -130,7 +136,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         ),
         (NextAction::NoRepair(RepairObstacle::Starved), "a person must act", "no chance to answer"),
         (restrained(Restraint::NeedsStopped("db.service".into())), "a person must act", "start db.service, which was"),
-        (restrained(Restraint::Unavailable), "a person must act", "with an error, so it is not restarted"),
+        (restrained(Restraint::AnswersWithError), "a person must act", "with an error, so it is not restarted"),
         (
             restrained(Restraint::SlowStart { until: now() + Duration::from_mins(5) }),
             "a person must act if this lasts",
@@ -144,18 +150,18 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         tracker.set_facts(facts.clone());
 
         let overview = tracked(&tracker, &view, now(), 9000);
-        let problem = overview.state_problem("otto").unwrap();
+        let problem = overview.health_or_repair_problem("otto").unwrap();
         assert_eq!((problem.since_ms, problem.attention().text()), (Some(5000), action));
 
         let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("still_down") };
         let severity = zeta_bft_alerter::PageSeverity::Critical;
         let page = DuePage {
             topic,
-            why: PageTrigger::First,
+            trigger: PageTrigger::First,
             severity,
             since_ms: 5000,
             is_only_noticed: false,
-            earlier: None,
+            earlier_spells: None,
             needs_person: false,
         };
         let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000);
@@ -198,18 +204,18 @@ fn an_error_that_could_not_be_read_in_time_is_not_dropped_in_silence() {
         subject: &view.subjects[1],
         prospect: &prospect::RepairProspect::default(),
         problems: &problems,
-        site: &LocalSetup::default(),
+        setup: &LocalSetup::default(),
         span: None,
         page: None,
         now_ms: 0,
     };
 
-    let late = SubjectDetails { is_error_late: true, ..SubjectDetails::default() };
-    let unread = response::respond(situation, Some(&late));
+    let late = SubjectDetails { has_error_read_timed_out: true, ..SubjectDetails::default() };
+    let unread = response::decide_response(situation, Some(&late));
     assert!(unread.line(response::LineLabel::Error, 0).unwrap().starts_with("could not be read in time"));
     assert!(unread.apply_to_problem(problems[0].clone()).is_error_unread);
 
     let failed_run = Some(RunDetails { error_line: Some("fatal".into()), ..RunDetails::default() });
-    let read = response::respond(situation, Some(&SubjectDetails { failed_run, ..late }));
+    let read = response::decide_response(situation, Some(&SubjectDetails { failed_run, ..late }));
     assert!(!read.apply_to_problem(problems[0].clone()).is_error_unread);
 }

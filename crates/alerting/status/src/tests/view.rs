@@ -99,7 +99,7 @@ fn views_that_differ_only_in_ages_compare_equal() {
     let at = |now| {
         quorum_view(
             &view,
-            ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now },
+            ViewContext { roster: &roster, policy: &policy, is_isolated: true, has_disk_trouble: false, now },
             None,
             |_| None,
         )
@@ -117,7 +117,8 @@ fn views_that_differ_only_in_ages_compare_equal() {
 fn a_view_can_be_limited_to_one_subject() {
     let roster = roster();
     let policy = policy();
-    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let background =
+        ViewContext { roster: &roster, policy: &policy, is_isolated: true, has_disk_trouble: false, now: now() };
     let view = quorum_view(&all_well(), background, Some(&subject("vera")), |_| None);
     assert_eq!(view.subjects.iter().map(|s| s.name.as_str()).collect::<Vec<_>>(), ["vera"]);
 }
@@ -126,7 +127,8 @@ fn a_view_can_be_limited_to_one_subject() {
 fn every_state_has_a_sentence() {
     let roster = roster();
     let policy = policy();
-    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let background =
+        ViewContext { roster: &roster, policy: &policy, is_isolated: true, has_disk_trouble: false, now: now() };
     for state in StateName::ALL {
         let status =
             SubjectStatus { state: *state, deadline: Some(now() + SECOND), reason: "some_reason", ..healthy("otto") };

@@ -11,7 +11,7 @@ use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
 use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, READINGS_KEPT_FOR, ResourceLevel, ResourceTrends};
-use zeta_bft_k3s::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
+use zeta_bft_k3s::settings::discovery::eviction::usage::{EvictionResource, ResourceUsage};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
@@ -22,19 +22,19 @@ const FILLING_PERCENT_FREE: u64 = 10;
 const LOW_PERCENT_FREE: u64 = 5;
 const LOW_GIB_FREE: u64 = 10;
 
-pub(super) struct LowDisks {
+pub(super) struct LowDiskTracker {
     started: Timestamp,
     trends: ResourceTrends,
-    low: BTreeSet<(String, DiskResource)>,
+    low: BTreeSet<(String, EvictionResource)>,
 }
 
-impl LowDisks {
+impl LowDiskTracker {
     pub(super) fn new(now: Timestamp) -> Self {
         Self { started: now, trends: ResourceTrends::default(), low: BTreeSet::new() }
     }
 
     /// Returns one warning for each pool that is low, about the fullest of its file systems.
-    pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> CheckedWarnings {
+    pub(super) fn check_for_warnings(&mut self, now: Timestamp, disks: &[LocalDisk]) -> CheckedWarnings {
         let levels = self.trends.add_readings(now, disks.iter().flat_map(resource_usages).collect());
         let key = |level: &ResourceLevel| (level.usage.place.clone(), level.usage.resource);
 
@@ -55,7 +55,7 @@ impl LowDisks {
         // An earlier agent may have made a forecast for which this one lacks the readings.
         let is_new_agent = now.saturating_since(self.started) < READINGS_KEPT_FOR;
         // A fill that has only paused does not resolve its warning.
-        let may_fill = levels.iter().filter(|level| level.near || (is_new_agent && may_have_forecast(level)));
+        let may_fill = levels.iter().filter(|level| level.near || (is_new_agent && might_be_forecast_to_fill(level)));
         let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
 
         let undecided = BTreeSet::from_iter(may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned());
@@ -63,9 +63,12 @@ impl LowDisks {
     }
 }
 
+/// The disk's usage of bytes and of inodes. A resource that was not measured, or whose total is 0, is left out.
 fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = ResourceUsage> {
-    let amounts =
-        disk.space.into_iter().flat_map(|it| [(DiskResource::Bytes, it.bytes), (DiskResource::Inodes, it.inodes)]);
+    let amounts = disk
+        .space
+        .into_iter()
+        .flat_map(|space| [(EvictionResource::Bytes, space.bytes), (EvictionResource::Inodes, space.inodes)]);
     amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, FreeAndTotal { free, total })| ResourceUsage {
         place: disk.path.clone(),
         resource,
@@ -85,19 +88,21 @@ fn has_less_free_than(usage: &ResourceUsage, percent_free: u64) -> bool {
 }
 
 /// Whether an agent with more readings than this one might forecast that the disk fills up.
-fn may_have_forecast(ResourceLevel { usage, rate, .. }: &ResourceLevel) -> bool {
+fn might_be_forecast_to_fill(ResourceLevel { usage, rate, .. }: &ResourceLevel) -> bool {
     let Some(rate) = rate else { return true };
     let is_fast = usage.time_until_eviction(rate.per_hour).is_some_and(|left| left < FAST_HORIZON);
     is_fast || has_less_free_than(usage, FILLING_PERCENT_FREE)
 }
 
+/// Whether a disk is forecast to fill up, is nearly full and filling, or is almost full with little left. If it
+/// `was_low`, the limits are 1 % and 1 GiB higher, so that its warning does not flap.
 fn is_low(ResourceLevel { usage, near, ends_in, .. }: &ResourceLevel, was_low: bool) -> bool {
     let slack = u64::from(was_low);
-    let is_little = usage.resource == DiskResource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
+    let has_little_left = usage.resource == EvictionResource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
 
     ends_in.is_some()
         || (*near && has_less_free_than(usage, FILLING_PERCENT_FREE + slack))
-        || (is_little && has_less_free_than(usage, LOW_PERCENT_FREE + slack))
+        || (has_little_left && has_less_free_than(usage, LOW_PERCENT_FREE + slack))
 }
 
 /// The forecast for fast filling or, if the disk is nearly full, the one from the average rate. `None` if it is full.
@@ -118,7 +123,7 @@ fn low_disk_warning(level: &ResourceLevel, disk: &LocalDisk) -> Warning {
     let usage = &level.usage;
     let used = Figure::Permille(1000 - permille_free(usage));
 
-    let (state, step) = if usage.resource == DiskResource::Inodes {
+    let (state, step) = if usage.resource == EvictionResource::Inodes {
         let state = sentence!["has used ", used, " of its inodes (", Figure::Count(usage.free), " free)"];
         (state, free_inodes_step(Path::new(path)))
     } else {

@@ -17,25 +17,26 @@ pub(super) struct WritableDisks {
 }
 
 impl WritableDisks {
-    /// Continues from `saved` if it is from this `boot`, and otherwise starts empty.
-    pub(super) fn resume(saved: Option<Self>, boot: String) -> Self {
+    /// Continues from `saved` if it is from this `boot_id`, and otherwise starts empty.
+    pub(super) fn resume(saved: Option<Self>, boot_id: String) -> Self {
         match saved {
-            Some(saved) if saved.boot == boot => saved,
-            _ => Self { boot, mounts: BTreeSet::new() },
+            Some(saved) if saved.boot == boot_id => saved,
+            _ => Self { boot: boot_id, mounts: BTreeSet::new() },
         }
     }
 
+    /// Whether the disk's device was seen writable at any of its mount points.
     pub(super) fn contains(&self, disk: &LocalDisk) -> bool {
         let mut paths = [&disk.path].into_iter().chain(&disk.other_paths);
         paths.any(|path| self.mounts.contains(&(disk.device.clone(), path.clone())))
     }
 
-    /// Returns one warning for each disk that was writable, and no longer is.
-    pub(super) fn check(&mut self, disks: &[LocalDisk]) -> Vec<Warning> {
-        let known: Vec<_> = disks.iter().filter(|disk| !disk.is_read_only || self.contains(disk)).collect();
-        self.mounts = known.iter().map(|disk| (disk.device.clone(), disk.path.clone())).collect();
+    /// Remembers which of `disks` are or were writable. Returns one warning for each that was, and no longer is.
+    pub(super) fn check_for_read_only(&mut self, disks: &[LocalDisk]) -> Vec<Warning> {
+        let once_writable: Vec<_> = disks.iter().filter(|disk| !disk.is_read_only || self.contains(disk)).collect();
+        self.mounts = once_writable.iter().map(|disk| (disk.device.clone(), disk.path.clone())).collect();
 
-        known.into_iter().filter(|disk| disk.is_read_only).map(|disk| read_only_warning(&disk.path)).collect()
+        once_writable.into_iter().filter(|disk| disk.is_read_only).map(|disk| read_only_warning(&disk.path)).collect()
     }
 }
 
@@ -69,7 +70,7 @@ mod tests {
 
             let disk = LocalDisk { path: "/srv".into(), is_read_only: letter != 'w', ..LocalDisk::default() };
             let disks = if letter == '-' { Vec::new() } else { vec![disk] };
-            if writable.check(&disks).is_empty() { '.' } else { 'W' }
+            if writable.check_for_read_only(&disks).is_empty() { '.' } else { 'W' }
         };
         samples.chars().map(check).collect()
     }

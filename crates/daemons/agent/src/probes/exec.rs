@@ -10,11 +10,11 @@ use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
 const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's program, also once it was replaced; any other needs ExecPaths= in zeta-bft-agent@.service";
 
-/// Runs the probe command. The probe passes on exit status 0. If `root_owned` is set, refuses a program that a user
-/// other than root can replace.
-pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> ProbeOutcome {
+/// Runs the probe command. The probe passes on exit status 0. If `require_root_owned` is set, refuses a program that a
+/// user other than root can replace.
+pub(super) async fn run(argv: &[String], require_root_owned: bool, limit: Duration) -> ProbeOutcome {
     let began = clock::now();
-    match command::run(argv, root_owned.then_some(argv), limit).await {
+    match command::run(argv, require_root_owned.then_some(argv), limit).await {
         Ok(exit) if exit.code == 0 => ProbeOutcome::Passed,
         // A slow failure counts as silence, because a command such as `pg_isready` has a time limit of its own.
         Ok(exit) if clock::now() > began + limit / 2 => {
@@ -30,9 +30,9 @@ pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> P
 /// The exit status and a quote of the output. They are shown after the probe's target, and must fit in that line.
 fn describe_exit(argv: &[String], exit: &CommandExit) -> String {
     let status = format!("exit status {}", exit.code);
-    let taken = format!("{}: {status}: ", ProbeTarget::Exec { argv: argv.to_vec() }).chars().count();
+    let prefix_chars = format!("{}: {status}: ", ProbeTarget::Exec { argv: argv.to_vec() }).chars().count();
 
-    match quote::error_excerpt(&exit.output, AlwaysQuote::FirstAndLastLine, MAX_LINE.saturating_sub(taken)) {
+    match quote::error_excerpt(&exit.output, AlwaysQuote::FirstAndLastLine, MAX_LINE.saturating_sub(prefix_chars)) {
         Some(quote) => format!("{status}: {quote}"),
         None => status,
     }

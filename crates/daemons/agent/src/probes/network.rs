@@ -11,16 +11,16 @@ use tokio::net::TcpStream;
 use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD};
 
 /// How many bytes of a TCP reply are searched for the expected text.
-const MAX_REPLY: u64 = 4096;
+const MAX_REPLY_BYTES: u64 = 4096;
 
 /// Runs an HTTP probe, which passes if the status is 200 to 399. Redirects are not followed, and the body is ignored.
-pub(super) async fn probe_http(address: SocketAddr, host: &str, path: &str, limit: Duration) -> ProbeOutcome {
+pub(super) async fn probe_http(address: SocketAddr, host: &str, path: &str, timeout: Duration) -> ProbeOutcome {
     let request = Request::get(path).header(HOST, host).header(USER_AGENT, "zeta-bft").header(CONNECTION, "close");
     let request = match request.body(String::new()) {
         Ok(request) => request,
         Err(error) => return ProbeOutcome::Unable(format!("invalid request: {error}")),
     };
-    run_with_limit(limit, async {
+    run_with_timeout(timeout, async {
         let stream = TcpStream::connect(address).await?;
         let response = async { HttpConnection::open(stream, MAX_HEAD).await?.send(request).await };
         Ok(match response.await.map(|response| response.status()) {
@@ -36,12 +36,12 @@ pub(super) async fn probe_http(address: SocketAddr, host: &str, path: &str, limi
 }
 
 /// Runs a TCP probe, which passes once connected. If `expect` is set, the reply must also contain that text.
-pub(super) async fn probe_tcp(address: SocketAddr, send: &str, expect: &str, limit: Duration) -> ProbeOutcome {
+pub(super) async fn probe_tcp(address: SocketAddr, send: &str, expect: &str, timeout: Duration) -> ProbeOutcome {
     let mut reply = Vec::new();
-    let outcome = run_with_limit(limit, async {
+    let outcome = run_with_timeout(timeout, async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(send.as_bytes()).await?;
-        let mut stream = stream.take(MAX_REPLY);
+        let mut stream = stream.take(MAX_REPLY_BYTES);
         while !String::from_utf8_lossy(&reply).contains(expect) {
             if stream.read_buf(&mut reply).await? == 0 {
                 return Ok(ProbeOutcome::Failed(
@@ -62,10 +62,10 @@ pub(super) async fn probe_tcp(address: SocketAddr, send: &str, expect: &str, lim
     ProbeOutcome::Failed(ProbeFailure::Unavailable, format!("expected {expect:?}, got {:?}", reply.trim_end()))
 }
 
-async fn run_with_limit(limit: Duration, exchange: impl Future<Output = io::Result<ProbeOutcome>>) -> ProbeOutcome {
-    match tokio::time::timeout(limit, exchange).await {
+async fn run_with_timeout(timeout: Duration, exchange: impl Future<Output = io::Result<ProbeOutcome>>) -> ProbeOutcome {
+    match tokio::time::timeout(timeout, exchange).await {
         Ok(outcome) => outcome.unwrap_or_else(|error| classify_io_error(&error)),
-        Err(_) => ProbeOutcome::timed_out(limit),
+        Err(_) => ProbeOutcome::timed_out(timeout),
     }
 }
 

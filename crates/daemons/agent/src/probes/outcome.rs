@@ -4,7 +4,7 @@ use std::time::Duration;
 use zeta_bft_backend::starvation::ProcessCondition;
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
 
-/// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::line` for
+/// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::safe_line` for
 /// display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ProbeOutcome {
@@ -34,7 +34,8 @@ impl ProbeOutcome {
         Self::Failed(ProbeFailure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
     }
 
-    /// Corrects a failure by what the kernel shows of the service.
+    /// Corrects a failure by what the kernel shows of the service's processes. If they are stopped, the service is
+    /// dead. If they are stuck or kept from running, its silence is starvation and not its own fault.
     pub(super) fn corrected_by(self, processes: ProcessCondition) -> Self {
         let starved = |error: String, why: &str| Self::Failed(ProbeFailure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
@@ -44,9 +45,9 @@ impl ProbeOutcome {
             (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Stuck) => {
                 starved(error, "the service is stuck on a disk or mount")
             }
-            (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Kept(kept)) => {
-                let load = if kept == SilenceExcuse::Traced { "" } else { "the host is overloaded: " };
-                starved(error, &format!("{load}the service {}", kept.text()))
+            (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::CouldNotRun(excuse)) => {
+                let load = if excuse == SilenceExcuse::Traced { "" } else { "the host is overloaded: " };
+                starved(error, &format!("{load}the service {}", excuse.text()))
             }
             (outcome, _) => outcome,
         }

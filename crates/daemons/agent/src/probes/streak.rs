@@ -19,16 +19,18 @@ use zeta_bft_settings::duration::human_duration;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RestartTolerance {
     /// How long it may be silent, from the first probe that it does not answer.
-    silence: Duration,
+    max_silence: Duration,
     /// False if the operator wrote the subject's ladder, which then runs whatever the service answers.
     excuses_errors: bool,
 }
 
 impl RestartTolerance {
+    /// By default, a service may answer with errors, and be silent for a while. If the operator configured the `ladder`
+    /// or `failures`, no silence is tolerated, and with a `ladder` no errors either.
     pub(crate) fn new(written: WrittenKeys, timing: &Timing) -> Self {
         // 3 minutes by default, so that the restart comes before the page.
         let silence = if written.ladder || written.failures { Duration::ZERO } else { paging_delay(timing) * 3 / 5 };
-        Self { silence, excuses_errors: !written.ladder }
+        Self { max_silence: silence, excuses_errors: !written.ladder }
     }
 }
 
@@ -57,6 +59,7 @@ pub(super) enum ProbeStatus {
     Unable,
 }
 
+/// Counts a probe's consecutive failures, and derives the service's status from them.
 #[derive(Debug)]
 pub(super) struct FailureStreak {
     failures: u32,
@@ -67,12 +70,12 @@ pub(super) struct FailureStreak {
     /// When the present silence began: the start of the first probe in a series that got no answer.
     silent_since: Option<Timestamp>,
     has_passed: bool,
-    patience: RestartTolerance,
+    tolerance: RestartTolerance,
 }
 
 impl FailureStreak {
     pub(super) fn new(has_passed: bool, patience: RestartTolerance) -> Self {
-        Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, patience }
+        Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, tolerance: patience }
     }
 
     pub(super) fn has_passed(&self) -> bool {
@@ -82,7 +85,7 @@ impl FailureStreak {
     /// Resets the failure count, as after the unit was restarted, stopped, frozen or reloaded. The start of a silence
     /// is kept, because frequent reloads would otherwise keep a hung service from being restarted.
     pub(super) fn reset_failures(&mut self) {
-        *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.patience) };
+        *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.tolerance) };
     }
 
     /// Forgets a silence from before the service was started or the node resumed.
@@ -90,7 +93,8 @@ impl FailureStreak {
         self.silent_since.take_if(|since| *since < start);
     }
 
-    pub(super) fn has_reached_threshold(&self, probe: &Probe) -> bool {
+    /// Whether the probe has passed before, and has now failed as many times in a row as its threshold.
+    pub(super) fn has_confirmed_failure(&self, probe: &Probe) -> bool {
         self.has_passed && self.failures >= probe.failures
     }
 
@@ -121,11 +125,14 @@ impl FailureStreak {
         status
     }
 
+    /// Counts the failure of a probe that started at `began`, and returns the new status. The service is `Broken` only
+    /// if the probe has passed before, a full threshold of failures in a row suggested a restart, and any silence has
+    /// outlasted the tolerance.
     fn count_failure(&mut self, began: Timestamp, failure: ProbeFailure, probe: &Probe) -> ProbeStatus {
         let excuse = match failure {
             ProbeFailure::Starved => Some(ProbeStatus::Starved),
             ProbeFailure::Dead | ProbeFailure::Silent => None,
-            ProbeFailure::Unavailable | ProbeFailure::Unclear if !self.patience.excuses_errors => None,
+            ProbeFailure::Unavailable | ProbeFailure::Unclear if !self.tolerance.excuses_errors => None,
             ProbeFailure::Unavailable => Some(ProbeStatus::Unavailable),
             ProbeFailure::Unclear => Some(ProbeStatus::Unclear),
         };
@@ -137,9 +144,9 @@ impl FailureStreak {
             self.excuse = excuse;
         }
 
-        let limit = self.patience.silence;
+        let max_silence = self.tolerance.max_silence;
         let may_be_busy =
-            failure == ProbeFailure::Silent && self.silent_since.is_some_and(|since| began < since + limit);
+            failure == ProbeFailure::Silent && self.silent_since.is_some_and(|since| began < since + max_silence);
 
         if self.failures < probe.failures {
             ProbeStatus::Failing(self.failures)
@@ -148,7 +155,7 @@ impl FailureStreak {
         } else if let Some(status) = self.excuse {
             status
         } else if may_be_busy {
-            ProbeStatus::Silent(limit)
+            ProbeStatus::Silent(max_silence)
         } else {
             ProbeStatus::Broken
         }

@@ -143,7 +143,7 @@ async fn a_command_that_waits_for_over_half_of_its_limit_counts_as_a_time_out() 
 
 #[test]
 fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
-    let starved = ProcessCondition::Kept(SilenceExcuse::Starved);
+    let starved = ProcessCondition::CouldNotRun(SilenceExcuse::Starved);
     for (failure, processes, expected) in [
         (Silent, starved, Starved),
         (Silent, ProcessCondition::Stuck, Starved),
@@ -206,7 +206,7 @@ fn status_with(written: WrittenKeys, events: &[Event]) -> ProbeStatus {
             _ => None,
         };
         status = streak.record(now, &outcome, excused, &probe);
-        assert!(streak.has_reached_threshold(&probe) || status.verdict().1 != Some(FaultClass::Broken));
+        assert!(streak.has_confirmed_failure(&probe) || status.verdict().1 != Some(FaultClass::Broken));
     }
     status
 }

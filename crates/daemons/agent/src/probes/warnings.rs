@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::warnings::{Warning, WarningBoard};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 const POLL: Duration = Duration::from_secs(5);
 
@@ -20,7 +20,7 @@ pub(crate) async fn keep_published(board: WarningBoard, subjects: Vec<SubjectNam
 
         let warnings = subjects.iter().filter_map(|subject| cannot_run_warning(subject, &results));
         board.set(PageCause::CheckFails, Some(warnings.collect()));
-        if let Some(write) = board.pending_write(clock::now()) {
+        if let Some(write) = board.take_pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }
     }
@@ -39,8 +39,8 @@ fn cannot_run_warning(subject: &SubjectName, results: &ProbeResults) -> Option<W
         text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed").into(),
         next_step: format!(
             "Fix what the error names, or correct `probe` in {} and {}.",
-            platform().table_name(&format!("subjects.{subject}")),
-            platform().apply_advice()
+            current_platform().table_name(&format!("subjects.{subject}")),
+            current_platform().apply_config_advice()
         ),
         error: Some(view.seen.clone()),
         page: true,

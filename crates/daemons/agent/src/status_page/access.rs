@@ -33,17 +33,17 @@ const SECURITY_HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-store"),
 ];
 
-const REFUSAL: &str = "The status page is not served under this host name or to this client. Open it through an SSH tunnel as \
+const REFUSAL_TEXT: &str = "The status page is not served under this host name or to this client. Open it through an SSH tunnel as \
                        localhost, or add the name to `status_hosts` under [metrics] (NixOS: zeta.bft.metrics.statusHosts).\n";
 
 pub(super) struct AccessGate {
-    hosts: BTreeSet<String>,
-    turn: Mutex<()>,
+    allowed_hosts: BTreeSet<String>,
+    pacing_lock: Mutex<()>,
 }
 
 impl AccessGate {
     pub(super) fn new(hosts: BTreeSet<String>) -> Self {
-        Self { hosts, turn: Mutex::new(()) }
+        Self { allowed_hosts: hosts, pacing_lock: Mutex::new(()) }
     }
 
     /// Whether `client` may open the status page. `authority` is the request's `Host` header. Any client can claim
@@ -53,19 +53,19 @@ impl AccessGate {
         let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         let Some(host) = canonical_host(with_port.map_or(authority, |(host, _)| host)) else { return false };
         let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        (is_local && client.to_canonical().is_loopback()) || self.hosts.contains(&host)
+        (is_local && client.to_canonical().is_loopback()) || self.allowed_hosts.contains(&host)
     }
 }
 
 /// Middleware that paces the requests, refuses those that the gate does not allow, and adds the security headers.
-pub(super) async fn admit(
+pub(super) async fn guard_request(
     State(gate): State<Arc<AccessGate>>,
     ConnectInfo(ClientAddress(client)): ConnectInfo<ClientAddress>,
     request: Request,
     next: Next,
 ) -> Response {
     {
-        let _turn = gate.turn.lock().await;
+        let _turn = gate.pacing_lock.lock().await;
         tokio::time::sleep(REQUEST_GAP).await;
     }
 
@@ -73,7 +73,8 @@ pub(super) async fn admit(
     let hosts: Vec<_> = hosts.chain(request.uri().authority().map(|authority| authority.as_str())).collect();
     let allowed = !hosts.is_empty() && hosts.iter().all(|host| gate.allows(client.ip(), host));
 
-    let mut response = if allowed { next.run(request).await } else { (StatusCode::FORBIDDEN, REFUSAL).into_response() };
+    let mut response =
+        if allowed { next.run(request).await } else { (StatusCode::FORBIDDEN, REFUSAL_TEXT).into_response() };
     for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -23,7 +23,7 @@ use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes}
 use zeta_bft_status::problems::{Problem, ProblemKind};
 use zeta_bft_status::prospect::RepairProspect;
 use zeta_bft_status::response::details::{self, RunDetails, SubjectDetails};
-use zeta_bft_status::response::{SubjectSituation, respond};
+use zeta_bft_status::response::{SubjectSituation, decide_response};
 use zeta_bft_status::results::SupersededSteps;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 use zeta_bft_status::site::LocalSetup;
@@ -32,17 +32,17 @@ use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
 /// Builds the document. May block, because it reads files.
-pub(super) fn build(facts: StatusPageData) -> Value {
-    let count = layout::count_posts(&facts.policy);
-    let staffing = (count > 0).then(|| status::read_summary(&facts.paths, count));
-    let facts = &facts;
+pub(super) fn build(data: StatusPageData) -> Value {
+    let post_count = layout::count_posts(&data.policy);
+    let staffing = (post_count > 0).then(|| status::read_summary(&data.paths, post_count));
+    let data = &data;
 
-    let NodeOverview { view, headline, counts, problems, .. } = &facts.overview;
-    let site = LocalSetup::read(&facts.paths, Some(&facts.policy));
-    let fleet = facts.fleet.as_ref().map(fleet_json);
+    let NodeOverview { view, headline, counts, problems, .. } = &data.overview;
+    let setup = LocalSetup::read(&data.paths, Some(&data.policy));
+    let fleet = data.fleet.as_ref().map(fleet_json);
 
     let notes: Vec<_> = settings_notes(view).collect();
-    let subjects: Vec<_> = view.subjects.iter().map(|view| subject_json(facts, view)).collect();
+    let subjects: Vec<_> = view.subjects.iter().map(|view| subject_json(data, view)).collect();
     // Only the warden can tell which agent has lost its vote.
     let agents = view.personas.iter().map(|agent| {
         json!({ "name": agent.persona, "vendor": agent.vendor, "votes": !view.verified || health::can_vote(agent) })
@@ -52,16 +52,16 @@ pub(super) fn build(facts: StatusPageData) -> Value {
 
     let mut document = json!({
         "node": view.node,
-        "agent": facts.agent.as_str(),
+        "agent": data.agent.as_str(),
         "version": env!("CARGO_PKG_VERSION"),
         "at_ms": now_ms,
         "status": if view.verified { view.status.as_str() } else { "unverified" },
-        "starting": facts.overview.is_starting(),
+        "starting": data.overview.is_starting(),
         "headline": { "tone": headline.tone, "title": headline.title, "text": headline.text },
         "fleet_alert": fleet.as_ref().map(|fleet| &fleet["alert"]),
         "asides": Vec::from_iter(off_personas_line(problems)),
-        "figures": summary_tiles(&facts.overview),
-        "problems": Vec::from_iter(problems.iter().map(|listed| problem_json(facts, &site, listed, now_ms))),
+        "figures": summary_tiles(&data.overview),
+        "problems": Vec::from_iter(problems.iter().map(|problem| problem_json(data, &setup, problem, now_ms))),
         "personas": counts.personas,
         "personas_ok": counts.personas_ok,
         "personas_down": counts.personas_down,
@@ -74,15 +74,15 @@ pub(super) fn build(facts: StatusPageData) -> Value {
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,
-        "bars": uptime::uptime_bars(&facts.paths, &facts.policy, view, now_ms),
-        "boots": uptime::recent_boots(&facts.paths, now_ms),
-        "repairs": facts.repairs.as_ref().map(|repairs| repair_list(facts, repairs)),
-        "posts": staffing.map(|summary| posts_json(facts, summary)),
+        "bars": uptime::uptime_bars(&data.paths, &data.policy, view, now_ms),
+        "boots": uptime::recent_boots(&data.paths, now_ms),
+        "repairs": data.repairs.as_ref().map(|repairs| repair_list(data, repairs)),
+        "posts": staffing.map(|summary| posts_json(data, summary)),
         "fleet": fleet,
     });
     mask_secrets(&mut document);
     // These are masked already, and a second pass would shorten their lines.
-    document["diagnoses"] = diagnosis_list(facts).into();
+    document["diagnoses"] = diagnosis_list(data).into();
     document
 }
 
@@ -110,25 +110,25 @@ fn summary_tiles(NodeOverview { view, counts, .. }: &NodeOverview) -> Vec<(Strin
 }
 
 /// Converts a problem to JSON, with any recent k3s changes.
-fn problem_json(facts: &StatusPageData, site: &LocalSetup, listed: &Problem, now_ms: u64) -> Value {
-    let mut json = with_wrapper_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
-    json["changes"] = k3s_changes_json(&facts.changes, listed).unwrap_or_default();
-    json["tone"] = listed.shown_severity().as_str().into();
-    json["is_off"] = listed.is_persona_off().into();
+fn problem_json(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Value {
+    let mut json = with_wrapper_details(data, setup, problem, now_ms).as_ref().unwrap_or(problem).to_json();
+    json["changes"] = k3s_changes_json(&data.changes, problem).unwrap_or_default();
+    json["tone"] = problem.shown_severity().as_str().into();
+    json["is_off"] = problem.is_persona_off().into();
     json
 }
 
 /// Rebuilds a running persona's problem with the details that its wrapper publishes. `None` for any other problem. Any
 /// local user can read the page, so nothing is taken from a unit's log.
-fn with_wrapper_details(facts: &StatusPageData, site: &LocalSetup, listed: &Problem, now_ms: u64) -> Option<Problem> {
-    let NodeOverview { view, problems, .. } = &facts.overview;
-    let subject = view.subjects.iter().find(|subject| Some(&subject.name) == listed.subject.as_ref())?;
-    let ticks = find_ticks(facts, subject)?;
-    if !listed.takes_details() || subject.pid.is_none() {
+fn with_wrapper_details(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Option<Problem> {
+    let NodeOverview { view, problems, .. } = &data.overview;
+    let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
+    let ticks = find_ticks(data, subject)?;
+    if !problem.can_use_subject_details() || subject.pid.is_none() {
         return None;
     }
 
-    let notes = PersonaId::new(&subject.name).ok().and_then(|persona| WrapperNotes::read(&facts.paths, &persona));
+    let notes = PersonaId::new(&subject.name).ok().and_then(|persona| WrapperNotes::read(&data.paths, &persona));
     let notes = notes.unwrap_or_default();
     let failure = ticks.error_line.clone().map(|line| RunDetails { error_line: Some(line), ..RunDetails::default() });
     let details = SubjectDetails {
@@ -138,14 +138,14 @@ fn with_wrapper_details(facts: &StatusPageData, site: &LocalSetup, listed: &Prob
         ..SubjectDetails::default()
     };
 
-    let prospect = &listed.prospect.clone().unwrap_or_else(|| RepairProspect::from_view(view, subject, site));
+    let prospect = &problem.prospect.clone().unwrap_or_else(|| RepairProspect::from_view(view, subject, setup));
     let situation =
-        SubjectSituation { view, subject, prospect, problems, site, span: listed.span(), page: None, now_ms };
-    Some(respond(situation, Some(&details)).apply_to_problem(listed.clone()))
+        SubjectSituation { view, subject, prospect, problems, setup, span: problem.span(), page: None, now_ms };
+    Some(decide_response(situation, Some(&details)).apply_to_problem(problem.clone()))
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
-fn k3s_changes_json(by_subject: &BTreeMap<String, ChangeSummary>, problem: &Problem) -> Option<Value> {
+fn k3s_changes_json(changes_by_subject: &BTreeMap<String, ChangeSummary>, problem: &Problem) -> Option<Value> {
     let is_about_health = matches!(
         problem.kind,
         ProblemKind::Failing | ProblemKind::Blocked | ProblemKind::Stopped | ProblemKind::Unknown
@@ -153,37 +153,39 @@ fn k3s_changes_json(by_subject: &BTreeMap<String, ChangeSummary>, problem: &Prob
     if !is_about_health {
         return None;
     }
-    by_subject.get(problem.subject.as_ref()?).map(|changes| json!(changes))
+    changes_by_subject.get(problem.subject.as_ref()?).map(|changes| json!(changes))
 }
 
 /// The models' diagnoses of the current faults. Any local user can read the page, so it has no quotes of the evidence.
-fn diagnosis_list(facts: &StatusPageData) -> Vec<Value> {
+fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     let mut list = Vec::new();
-    for summary in store::read_public(&facts.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms()))
-    {
-        let own = facts.overview.problems.iter().filter(|it| it.subject.as_ref() == Some(&summary.subject));
-        let since_ms = own.filter(|problem| problem.kind.is_health()).find_map(|problem| problem.since_ms);
-        if since_ms.is_none_or(|since_ms| !summary.predates(since_ms)) {
+    for summary in store::read_public(&data.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms())) {
+        let subject_problems =
+            data.overview.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&summary.subject));
+        let since_ms = subject_problems.filter(|problem| problem.kind.is_health()).find_map(|problem| problem.since_ms);
+        if since_ms.is_none_or(|since_ms| !summary.was_asked_by_operator_before(since_ms)) {
             list.push(json!({ "title": summary.title(), "lines": summary.lines() }));
         }
     }
 
-    let board = status::read_board(&facts.paths, layout::count_posts(&facts.policy));
+    let board = status::read_board(&data.paths, layout::count_posts(&data.policy));
     for incident in board.iter().flat_map(|board| &board.incidents).filter(|incident| incident.open) {
-        let Some(found) = &incident.diagnosis else { continue };
-        let title = format!("{}: {}", incident.subject, diagnoses::title(found));
-        list.push(json!({ "title": title, "lines": found.lines }));
+        let Some(diagnosis) = &incident.diagnosis else { continue };
+        let title = format!("{}: {}", incident.subject, diagnoses::title(diagnosis));
+        list.push(json!({ "title": title, "lines": diagnosis.lines }));
     }
     list
 }
 
-fn find_ticks<'a>(facts: &'a StatusPageData, subject: &SubjectView) -> Option<&'a TickHistory> {
-    facts.ticks.iter().find(|(name, _)| name.as_str() == subject.name).map(|(_, ticks)| ticks)
+fn find_ticks<'a>(data: &'a StatusPageData, subject: &SubjectView) -> Option<&'a TickHistory> {
+    data.ticks.iter().find(|(name, _)| name.as_str() == subject.name).map(|(_, ticks)| ticks)
 }
 
-fn subject_json(facts: &StatusPageData, subject: &SubjectView) -> Value {
-    let view = &facts.overview.view;
-    let found = health::assess(view, subject);
+/// A subject's row: its health, its repair state, its ticks, and each agent's verdict. The verdict is null if the agent
+/// has none, or if the warden says that the agent is not live.
+fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
+    let view = &data.overview.view;
+    let assessment = health::assess(view, subject);
     let verdicts = view.personas.iter().map(|agent| {
         let is_gone = view.verified && !agent.live;
         let verdict = subject.verdicts.iter().find(|verdict| verdict.persona == agent.persona && !is_gone)?;
@@ -197,18 +199,18 @@ fn subject_json(facts: &StatusPageData, subject: &SubjectView) -> Value {
     let has_process = subject.pid.is_some() || !view.verified;
     json!({
         "name": subject.name,
-        "health": found.health.as_str(),
-        "is_off": facts.overview.state_problem(&subject.name).is_some_and(Problem::is_persona_off),
+        "health": assessment.health.as_str(),
+        "is_off": data.overview.health_or_repair_problem(&subject.name).is_some_and(Problem::is_persona_off),
         // Omit the repair state if the warden did not answer, because the agent's copy is out of date.
         "state": view.verified.then(|| wording::repair_state_cell(subject)),
         "budget": view.verified.then_some(subject.budget),
         "verdicts": verdicts.collect::<Vec<_>>(),
-        "ticks": find_ticks(facts, subject).map(|ticks| tick_lane(facts.now, ticks, has_process)),
+        "ticks": find_ticks(data, subject).map(|ticks| tick_timeline_json(data.now, ticks, has_process)),
     })
 }
 
 /// A wrapper's ticks for its lane of the timeline: the finished ones, oldest first, and then the running one.
-fn tick_lane(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Value> {
+fn tick_timeline_json(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Value> {
     let age_ms = |at| now.saturating_since(at).as_millis() as u64;
     let finished = |tick: &TickEnd| {
         let result = match tick.fault {
@@ -238,17 +240,17 @@ fn tick_lane(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Valu
 }
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.
-fn repair_list(facts: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
-    let followed = SupersededSteps::from_history(entries.iter().rev());
-    let names = StepNames::new(&facts.policy);
+fn repair_list(data: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
+    let superseded = SupersededSteps::from_history(entries.iter().rev());
+    let names = StepNames::new(&data.policy);
     let describe = |entry: &HistoryEntry| {
-        repair_json(&names.with_display_name(facts.overview.results.reword_outcome(entry.clone(), &followed)))
+        repair_json(&names.with_display_name(data.overview.results.reword_outcome(entry.clone(), &superseded)))
     };
     entries.iter().map(describe).collect()
 }
 
 fn repair_json(entry: &HistoryEntry) -> Value {
-    let runbook = |it: RunbookRecord| json!({ "text": it.line(), "details": it.detail_lines() });
+    let runbook = |record: RunbookRecord| json!({ "text": record.line(), "details": record.detail_lines() });
     json!({
         "at": entry.at,
         "subject": entry.subject,
@@ -261,13 +263,14 @@ fn repair_json(entry: &HistoryEntry) -> Value {
     })
 }
 
-fn posts_json(facts: &StatusPageData, summary: StaffingSummary) -> Value {
-    let rows = status::read_board(&facts.paths, layout::count_posts(&facts.policy))
-        .map(|board| board.posts)
-        .unwrap_or_default();
+/// The guard posts' staffing summary, and one row for each post.
+fn posts_json(data: &StatusPageData, summary: StaffingSummary) -> Value {
+    let rows =
+        status::read_board(&data.paths, layout::count_posts(&data.policy)).map(|board| board.posts).unwrap_or_default();
     json!({ "summary": summary.to_string(), "rows": rows })
 }
 
+/// Parses the fleet process's JSON answer. If there is none or it is invalid, returns an object with a `problem`.
 fn fleet_json(answer: &Result<Vec<u8>, String>) -> Value {
     let view: Result<Value, String> = match answer {
         Ok(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),

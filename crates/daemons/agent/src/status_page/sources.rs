@@ -24,7 +24,7 @@ use zeta_bft_status::problems::warden::WardenAbsence;
 use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_REPAIRS: usize = 50;
 const MAX_FLEET_BYTES: u64 = 256 * 1024;
 
@@ -78,9 +78,9 @@ impl StatusSources {
         let (overview, repairs) = match warden {
             Ok(answer) => answer,
             Err(absence) => {
-                let own =
+                let own_view =
                     with_time_limit(async { self.inspector.quorum_view(None).await.map_err(status_message) }).await;
-                let view = own.map_err(|own| format!("no status from the warden or this agent ({own})"))?;
+                let view = own_view.map_err(|error| format!("no status from the warden or this agent ({error})"))?;
                 (
                     NodeOverview::from_decided_view(
                         view,
@@ -111,17 +111,19 @@ impl StatusSources {
             Ok((client, NodeOverview::from_grpc_response(response.map_err(|_| WardenAbsence::NoAnswer)?)))
         };
         let (client, overview) =
-            tokio::time::timeout(REQUEST_LIMIT, question).await.unwrap_or(Err(WardenAbsence::NoAnswer))?;
+            tokio::time::timeout(REQUEST_TIMEOUT, question).await.unwrap_or(Err(WardenAbsence::NoAnswer))?;
 
         let last_repairs = overview.view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
-        let latest = HistoryCacheKey { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
-        if self.repairs.as_ref().is_none_or(|(known, _)| *known != latest) {
-            self.repairs = with_time_limit(fetch_repair_history(client)).await.ok().map(|repairs| (latest, repairs));
+        let latest_key = HistoryCacheKey { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
+        if self.repairs.as_ref().is_none_or(|(cached_key, _)| *cached_key != latest_key) {
+            self.repairs =
+                with_time_limit(fetch_repair_history(client)).await.ok().map(|repairs| (latest_key, repairs));
         }
         Ok((overview, self.repairs.as_ref().map(|(_, repairs)| repairs.clone())))
     }
 }
 
+/// Fetches the newest [`MAX_REPAIRS`] entries of the warden's history that are not checkpoints, newest first.
 async fn fetch_repair_history(mut client: InspectServiceClient<Channel>) -> Result<Vec<HistoryEntry>, String> {
     let mut entries = client.history(HistoryRequest::default()).await.map_err(status_message)?.into_inner();
     let mut newest = VecDeque::new();
@@ -143,8 +145,8 @@ async fn fetch_fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {
 }
 
 async fn with_time_limit<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let late = |_| Err(format!("no answer within {} s", REQUEST_LIMIT.as_secs()));
-    tokio::time::timeout(REQUEST_LIMIT, request).await.unwrap_or_else(late)
+    let timeout_error = |_| Err(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()));
+    tokio::time::timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(timeout_error)
 }
 
 fn status_message(status: tonic::Status) -> String {

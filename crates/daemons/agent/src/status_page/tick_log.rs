@@ -26,6 +26,8 @@ pub(super) struct TickHistory {
 }
 
 impl TickLog {
+    /// Updates the subject's history from a tick state. Its last finished tick is added if it is new, and the error
+    /// line is kept only if that tick failed.
     pub(crate) fn record(&self, subject: &SubjectName, state: &TickState, error_line: Option<String>) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ticks = log.entry(subject.clone()).or_default();
@@ -34,7 +36,7 @@ impl TickLog {
         ticks.error_line = error_line.filter(|line| failed && line.len() <= MAX_ERROR_BYTES);
 
         if let Some(last) = &state.last
-            && ticks.finished.back().is_none_or(|known| known.began_at < last.began_at)
+            && ticks.finished.back().is_none_or(|newest| newest.began_at < last.began_at)
         {
             if ticks.finished.len() == MAX_TICKS {
                 ticks.finished.pop_front();

@@ -11,7 +11,7 @@ use zeta_bft_published::outages::{OutageRecord, RecordedOutage, RecordedRepair, 
 use zeta_bft_status::{health, wording};
 
 /// The period that the page's longest bar covers.
-const SHOWN_MS: u64 = 30 * 24 * 3_600_000;
+const SHOWN_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
 /// How much of the log before and after an outage its command shows.
 const LOG_MARGIN_MS: u64 = 60_000;
 
@@ -21,26 +21,26 @@ pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now
     let record = OutageRecord::read_published(paths)?;
     let is_current = view.verified && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
-    let from_ms = now_ms.saturating_sub(SHOWN_MS);
+    let from_ms = now_ms.saturating_sub(SHOWN_PERIOD_MS);
 
     let unrecorded = SubjectHistory::default();
-    let bar = |shown: &SubjectView| {
-        let subject = record.subjects.get(&shown.name).unwrap_or(&unrecorded);
-        let outages = subject.incidents_since(from_ms, until_ms);
-        let is_agent = shown.kind == KindName::Agent;
-        if (is_agent && outages.is_empty()) || health::assess(view, shown).is_declared_stopped(shown) {
+    let bar = |subject: &SubjectView| {
+        let history = record.subjects.get(&subject.name).unwrap_or(&unrecorded);
+        let outages = history.incidents_since(from_ms, until_ms);
+        let is_agent = subject.kind == KindName::Agent;
+        if (is_agent && outages.is_empty()) || health::assess(view, subject).is_declared_stopped(subject) {
             return None;
         }
 
-        let configured = policy.subjects.iter().find(|(name, _)| name.as_str() == shown.name);
-        let unit = configured.filter(|_| has_journal(paths)).map(|(_, it)| it.unit.as_str());
+        let configured = policy.subjects.iter().find(|(name, _)| name.as_str() == subject.name);
+        let unit = configured.filter(|_| has_systemd_journal(paths)).map(|(_, configured)| configured.unit.as_str());
         Some(json!({
-            "name": shown.name,
+            "name": subject.name,
             "is_agent": is_agent,
-            "state": if is_current { subject.state } else { UptimeState::Unseen },
-            "periods": subject.periods(from_ms, until_ms),
-            "outages": outages.iter().map(|it| outage_json(&record, subject, it, unit)).collect::<Vec<_>>(),
-            "repairs": subject.repairs.iter().filter(|it| it.at_ms >= from_ms).map(repair_json).collect::<Vec<_>>(),
+            "state": if is_current { history.state } else { UptimeState::Unseen },
+            "periods": history.periods(from_ms, until_ms),
+            "outages": outages.iter().map(|outage| outage_json(&record, history, outage, unit)).collect::<Vec<_>>(),
+            "repairs": history.repairs.iter().filter(|repair| repair.at_ms >= from_ms).map(repair_json).collect::<Vec<_>>(),
         }))
     };
     Some(view.subjects.iter().filter_map(bar).collect())
@@ -53,12 +53,12 @@ pub(super) fn recent_boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
             "at_ms": boot.at_ms,
             "is_unclean": boot.is_unclean,
             "text": boot.text(),
-            "command": has_journal(paths).then(|| format!("journalctl -r -n 100 --until {}", journal_time(boot.at_ms))),
+            "command": has_systemd_journal(paths).then(|| format!("journalctl -r -n 100 --until {}", journal_time(boot.at_ms))),
         })
     };
 
     let boots = OutageRecord::read_published(paths).unwrap_or_default().boots;
-    boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_MS)).map(describe).collect()
+    boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_PERIOD_MS)).map(describe).collect()
 }
 
 fn outage_json(record: &OutageRecord, subject: &SubjectHistory, outage: &RecordedOutage, unit: Option<&str>) -> Value {
@@ -70,8 +70,8 @@ fn outage_json(record: &OutageRecord, subject: &SubjectHistory, outage: &Recorde
         "cause": outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason)).map(wording::reason_text),
         "paged": outage.paged,
         "repairs": subject.repair_summary(outage),
-        "spans_reboot": record.has_reboot_in(outage),
-        "command": unit.map(|unit| log_command(unit, outage)),
+        "spans_reboot": record.had_reboot_during(outage),
+        "command": unit.map(|unit| journalctl_command(unit, outage)),
     })
 }
 
@@ -80,11 +80,11 @@ fn repair_json(repair: &RecordedRepair) -> Value {
     json!({ "at_ms": repair.at_ms, "result": repair.result, "text": text })
 }
 
-fn has_journal(paths: &Paths) -> bool {
+fn has_systemd_journal(paths: &Paths) -> bool {
     ServiceManager::for_paths(paths) == ServiceManager::Systemd
 }
 
-fn log_command(unit: &str, outage: &RecordedOutage) -> String {
+fn journalctl_command(unit: &str, outage: &RecordedOutage) -> String {
     // The backslash is the only character of a unit's name that a shell would change.
     let unit = unit.replace('\\', r"\\");
     let since = journal_time(outage.start_ms.saturating_sub(LOG_MARGIN_MS));
@@ -110,7 +110,7 @@ mod tests {
             end: Some(OutageEnd { at_ms: 1_800_000_300_000, by: OutageEndReason::Recovery }),
             ..open.clone()
         };
-        let shown = |unit, outage| zeta_bft_untrusted::safe_line(&log_command(unit, outage));
+        let shown = |unit, outage| zeta_bft_untrusted::safe_line(&journalctl_command(unit, outage));
 
         assert_eq!(
             shown("shop.service", &ended),

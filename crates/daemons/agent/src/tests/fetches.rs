@@ -1,7 +1,7 @@
 //! Tests fetching statements from peers, one of which never answers.
 
 use super::super::mailbox::{self, LoopMessage};
-use super::super::peers::{AgentContext, FetchLimits, fetch};
+use super::super::peers::{AgentContext, FetchLimits, fetch_statement};
 use super::super::units::KnownUnitsWriter;
 use super::*;
 use crate::metrics::AgentMetrics;
@@ -63,14 +63,14 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         units: known,
         sender,
         metrics: AgentMetrics::new(&node.settings.policy, &personas, false),
-        fetches: FetchLimits::for_peers(&personas),
-        admissions: std::sync::Mutex::default(),
+        fetch_limits: FetchLimits::for_peers(&personas),
+        rate_limits: std::sync::Mutex::default(),
     });
 
     // Ask lior, which never answers, for 16 statements. One forged heartbeat can trigger that many fetches.
     let asked: Vec<_> = (1..=16)
         .map(|seq| {
-            tokio::spawn(fetch(
+            tokio::spawn(fetch_statement(
                 Arc::clone(&gossip),
                 persona("lior"),
                 v1::FetchRequest { seq, ..v1::FetchRequest::default() },
@@ -81,7 +81,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         tokio::task::yield_now().await;
     }
 
-    fetch(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
+    fetch_statement(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
     let heard = receiver.next(tokio::time::sleep(Duration::from_secs(1))).await;
     assert!(matches!(heard, Some(LoopMessage::Input(AgentInput::Fetched { .. }))), "{heard:?}");
     assert!(waiting.load(Ordering::SeqCst) < 4, "fetches per peer are limited");

@@ -21,7 +21,7 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
         me: persona("vera"),
         roster: Arc::clone(&node.roster),
         policy: Arc::clone(&node.settings.policy),
-        isolation: false,
+        has_isolated_users: false,
         sender,
         probe_results: Default::default(),
     };

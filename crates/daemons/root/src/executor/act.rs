@@ -10,7 +10,7 @@
 //! * A service that fails its probe is never killed, because it may hold unsaved data. Its processes get SIGCONT, so
 //!   that a stopped one can shut down. systemd sends that only after `ExecStop=`, and often only to the main process.
 //! * A unit is not restarted if that would start a unit that the operator stopped, or stop a running one.
-//! * A restart that outlasts [`JOB_LIMIT`] has not failed: the warden judges it when the job ends. k3s is the
+//! * A restart that outlasts [`JOB_TIMEOUT`] has not failed: the warden judges it when the job ends. k3s is the
 //!   exception, because its ladder has steps for a start that hangs.
 //! * If another job cancels our restart before a new process starts, the repair does not count as failed.
 //! * An expired request is not started. A request that has started is finished, even if it expires midway.
@@ -35,8 +35,8 @@ use zeta_bft_host::clock;
 use zeta_bft_host::systemd::bus::manager_proxy;
 use zeta_bft_host::systemd::request::{ActionRequest, EXPIRED};
 use zeta_bft_host::systemd::{
-    ActReport, BackendError, JobKind, JobOrder, ObserverRequest, SystemdConnection, connection_lost, failed_call_error,
-    is_outcome_unknown,
+    ActReport, BackendError, JobKind, JobOrder, ObserverRequest, SystemdConnection, connection_lost_error,
+    failed_call_error, is_outcome_unknown,
 };
 use zeta_bft_policy::action::{Action, Consent, RungPolicy};
 use zeta_bft_policy::evidence::{Activity, FaultClass, Reason, UnitReading, UnitState, classify_unit, is_starting};
@@ -45,32 +45,32 @@ use zeta_bft_policy::types::{Incarnation, SubjectName};
 use zeta_bft_policy::{never, steps};
 
 /// How long to wait for systemd to notice that a killed process has exited.
-const KILL_LIMIT: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a systemd job.
-const JOB_LIMIT: Duration = Duration::from_secs(120);
+const JOB_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the file system when checking the source of a copy.
-const STAT_LIMIT: Duration = Duration::from_secs(1);
+const STAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the unit of a `copy-aside` step.
-const COPY_LIMIT: Duration = Duration::from_secs(600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause between two queries while the executor waits for a unit.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Performs the requested step.
 pub(super) async fn perform_step(
-    live: SystemdConnection,
+    systemd: SystemdConnection,
     executor: &Executor,
     request: &ActionRequest,
 ) -> Result<ActReport, BackendError> {
     let number = match request.step {
         StepId::Ladder(number) => number,
-        StepId::Runbook(step) => return runbook::perform_runbook_step(live, executor, request, step).await,
+        StepId::Runbook(step) => return runbook::perform_runbook_step(systemd, executor, request, step).await,
     };
 
     let (subject, RungPolicy { action, .. }) = find_allowed_step(&executor.policy, &request.subject, number)?;
     let mut execution =
-        ActionExecution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
-    match execution.take_step().await {
-        Err(error) if execution.begun => Err(execution.error_after_partial_action(error).await),
+        ActionExecution { systemd, executor, subject, action, request, has_acted: false, was_start_rejected: false };
+    match execution.perform_ladder_action().await {
+        Err(error) if execution.has_acted => Err(execution.error_after_partial_action(error).await),
         result => result,
     }
 }
@@ -78,18 +78,18 @@ pub(super) async fn perform_step(
 /// Looks up the requested step, and checks that root may run it.
 fn find_allowed_step<'a>(
     policy: &'a RootPolicy,
-    name: &SubjectName,
-    number: usize,
+    subject_name: &SubjectName,
+    step_index: usize,
 ) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
-    let unknown = || BackendError::Untouched(format!("the configuration has no rung {number} of {name}"));
-    let subject = policy.subject(name).ok_or_else(unknown)?;
-    let RootLadderStep(rung) = subject.ladder.get(number).ok_or_else(unknown)?;
+    let unknown = || BackendError::Untouched(format!("the configuration has no rung {step_index} of {subject_name}"));
+    let subject = policy.subject(subject_name).ok_or_else(unknown)?;
+    let RootLadderStep(rung) = subject.ladder.get(step_index).ok_or_else(unknown)?;
 
     // Check only commands here. The paths of `move-aside` and `copy-aside` are checked against the k3s data directory
     // later, in the step's own systemd unit.
     if let Some(argv) = &rung.action.command() {
         never::check_command(argv, rung.consent == Consent::QuorumAndOperator)
-            .map_err(|why| BackendError::Untouched(format!("rung {number} of {name}: {why}")))?;
+            .map_err(|why| BackendError::Untouched(format!("rung {step_index} of {subject_name}: {why}")))?;
     }
     Ok((subject, rung))
 }
@@ -102,13 +102,13 @@ fn find_allowed_step<'a>(
 async fn check_copy_source(source: &str) -> Result<(), BackendError> {
     let source_path = PathBuf::from(source);
     let stat = tokio::task::spawn_blocking(move || {
-        let inside = std::fs::read_dir(&source_path).into_iter().flatten().flatten().map(|entry| entry.path());
-        let inside = inside.filter(|path| !path.ends_with("snapshots"));
-        let link = source_path.ancestors().map(Path::to_owned).chain(inside).find(|path| path.is_symlink());
+        let entries = std::fs::read_dir(&source_path).into_iter().flatten().flatten().map(|entry| entry.path());
+        let entries = entries.filter(|path| !path.ends_with("snapshots"));
+        let link = source_path.ancestors().map(Path::to_owned).chain(entries).find(|path| path.is_symlink());
         (link, std::fs::symlink_metadata(&source_path))
     });
 
-    let why = match tokio::time::timeout(STAT_LIMIT, stat).await {
+    let why = match tokio::time::timeout(STAT_TIMEOUT, stat).await {
         Ok(Ok((Some(link), _))) => format!(
             "{} is a symbolic link, and backups do not follow links. Set `data_dir` to its target, or use a bind mount",
             link.display()
@@ -136,45 +136,46 @@ pub(crate) fn check_policy_unchanged(current: CompiledPolicy, request: &ActionRe
 /// One requested action, while the executor carries it out.
 struct ActionExecution<'a> {
     /// The connection that this action used last.
-    live: SystemdConnection,
+    systemd: SystemdConnection,
     executor: &'a Executor,
     subject: &'a Subject,
     action: &'a Action,
     request: &'a ActionRequest,
     /// Whether this action has changed anything yet.
-    begun: bool,
+    has_acted: bool,
     /// Whether systemd itself, and not the bus, refused to start the step's unit.
     was_start_rejected: bool,
 }
 
 impl ActionExecution<'_> {
     /// Carries out the action of a ladder step.
-    async fn take_step(&mut self) -> Result<ActReport, BackendError> {
+    async fn perform_ladder_action(&mut self) -> Result<ActReport, BackendError> {
         let action = self.action;
-        let hangs = self.request.class == FaultClass::Hang || self.is_stuck_starting().await?;
+        let is_hung = self.request.class == FaultClass::Hang || self.is_stuck_starting().await?;
 
         match action {
-            Action::Restart => self.restart(hangs, false).await?,
-            Action::ResetFailed => self.restart(hangs, true).await?,
-            Action::Stop => self.stop(hangs).await?,
+            Action::Restart => self.restart(is_hung, JobKind::Restart).await?,
+            Action::ResetFailed => self.restart(is_hung, JobKind::ResetAndRestart).await?,
+            Action::Stop => self.stop(is_hung).await?,
             Action::Run { limit, .. } | Action::RunAsPersona { limit, .. } | Action::Rollback { limit } => {
-                let printed = self.check_and_start_step(*limit + JOB_LIMIT).await?;
+                let report = self.recheck_and_run_step(*limit + JOB_TIMEOUT).await?;
                 // Start the unit after the command, unless systemd has already restarted it in the meantime.
                 if action.starts_anew(self.request.class) && self.is_same_run().await? {
-                    self.restart(false, false).await?;
+                    let kill_first = false;
+                    self.restart(kill_first, JobKind::Restart).await?;
                 }
-                return Ok(printed);
+                return Ok(report);
             }
             Action::CopyAside { path } => {
                 // Stop k3s first, because the copy would be inconsistent if k3s wrote to the files meanwhile.
                 if self.subject.kind == RootSubjectKind::K3s {
                     return self.stop_and_copy(path).await;
                 }
-                return self.check_and_start_step(COPY_LIMIT).await;
+                return self.recheck_and_run_step(COPY_TIMEOUT).await;
             }
             Action::MoveAside { .. } => {
-                let moved = self.check_and_start_step(JOB_LIMIT).await?;
-                self.restart(hangs, false).await?;
+                let moved = self.recheck_and_run_step(JOB_TIMEOUT).await?;
+                self.restart(is_hung, JobKind::Restart).await?;
                 return Ok(moved);
             }
             Action::Page => {}
@@ -186,16 +187,16 @@ impl ActionExecution<'_> {
     /// unit cannot be read, a shutdown or a lost connection cut the action short, so it is not known to have failed.
     async fn error_after_partial_action(&self, error: BackendError) -> BackendError {
         let (BackendError::Untouched(why) | BackendError::NotAsked(why)) = error else { return error };
-        match self.live.read_state(&self.request.subject).await {
+        match self.systemd.read_state(&self.request.subject).await {
             Ok(_) => BackendError::Refused(why),
             Err(_) => BackendError::Nonsense(why),
         }
     }
 
     /// Switches to the newest connection, in case D-Bus or systemd has restarted.
-    fn reconnect(&mut self) {
-        if let Ok(live) = self.executor.systemd.connection() {
-            self.live = live;
+    fn use_newest_connection(&mut self) {
+        if let Ok(systemd) = self.executor.systemd.connection() {
+            self.systemd = systemd;
         }
     }
 
@@ -203,13 +204,14 @@ impl ActionExecution<'_> {
     async fn queue_checked_job(&mut self, job: JobKind) -> Result<String, BackendError> {
         let subject = self.subject.clone();
         let run = self.request.run;
-        let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == RootSubjectKind::K3s;
-        let final_check = final_check(self.request, self.subject, self.begun);
+        let requires_unit_down =
+            matches!(self.action, Action::CopyAside { .. }) && subject.kind == RootSubjectKind::K3s;
+        let final_check = build_final_check(self.request, self.subject, self.has_acted);
         let check = Box::new(move |state: &UnitState| {
             final_check(state)?;
             // A `copy-aside` step must never stop a running k3s. Check again here, because k3s may have started since
             // its state was last read.
-            if only_down && state.is_running() {
+            if requires_unit_down && state.is_running() {
                 return Err(BackendError::Untouched(format!(
                     "{} is running again, so it was not stopped for a copy",
                     subject.unit
@@ -223,21 +225,21 @@ impl ActionExecution<'_> {
     /// Queues the order's systemd job if the order's check passes, and returns the job's path.
     async fn queue_order(&mut self, order: JobOrder) -> Result<String, BackendError> {
         let (answer, queued) = oneshot::channel();
-        self.live
-            .asks
-            .send(ObserverRequest::Order(order, answer))
+        self.systemd
+            .requests
+            .send(ObserverRequest::QueueJob(order, answer))
             .await
-            .map_err(|_| untouched_if_unreachable(connection_lost()))?;
-        let job = queued.await.map_err(|_| connection_lost())??;
-        self.begun = true;
+            .map_err(|_| untouched_if_unreachable(connection_lost_error()))?;
+        let job = queued.await.map_err(|_| connection_lost_error())??;
+        self.has_acted = true;
         Ok(job)
     }
 
     /// Rereads the unit and checks that it is still in the state that was voted on. Called before actions that are not
     /// systemd jobs on the unit, such as killing it or running a step's command.
     async fn recheck_unit(&self) -> Result<(), BackendError> {
-        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
-        final_check(self.request, self.subject, self.begun)(&state)
+        let state = self.systemd.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        build_final_check(self.request, self.subject, self.has_acted)(&state)
     }
 
     /// Whether the subject is a k3s that is stuck starting. Such a k3s is killed like a hung process, because its start
@@ -246,20 +248,21 @@ impl ActionExecution<'_> {
         if self.subject.kind != RootSubjectKind::K3s || self.request.class != FaultClass::Broken {
             return Ok(false);
         }
-        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.systemd.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         Ok(state.activity == Activity::Activating)
     }
 
     /// Whether the unit's current run is still the one that was voted on.
     async fn is_same_run(&self) -> Result<bool, BackendError> {
-        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.systemd.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         Ok(state.incarnation == self.request.run)
     }
 
-    /// Restarts the unit. If it `hangs`, its process is killed first. With `reset`, its failed state is cleared first.
-    async fn restart(&mut self, hangs: bool, reset: bool) -> Result<(), BackendError> {
+    /// Restarts the unit with a job of `job_kind`, and waits for that job. With `kill_first`, its process is killed
+    /// beforehand, and no job is queued if systemd then restarts the unit itself.
+    async fn restart(&mut self, kill_first: bool, job_kind: JobKind) -> Result<(), BackendError> {
         let unit = self.subject.unit.as_str();
-        if hangs {
+        if kill_first {
             self.recheck_unit().await?;
             if let Some(why) = self.executor.systemd.details(&self.request.subject).context.start_side_effect() {
                 return Err(BackendError::Untouched(format!("{unit} is not restarted: {why}")));
@@ -270,27 +273,27 @@ impl ActionExecution<'_> {
             }
         }
 
-        let killed = self.begun;
-        let job = self.queue_checked_job(if reset { JobKind::ResetAndRestart } else { JobKind::Restart }).await?;
+        let had_acted_before_job = self.has_acted;
+        let job = self.queue_checked_job(job_kind).await?;
         if self.request.class == FaultClass::Broken && self.subject.kind != RootSubjectKind::K3s {
             self.continue_processes().await;
         }
 
-        let what = || format!("restart of {unit}");
+        let describe_job = || format!("restart of {unit}");
         let result = match self.subject.kind {
-            RootSubjectKind::K3s => self.wait_for_success(job, JOB_LIMIT, what).await,
-            _ => match self.wait_for_job(job, JOB_LIMIT).await? {
-                Some(result) => check_job_result(&result, &what()),
+            RootSubjectKind::K3s => self.wait_for_job_success(job, JOB_TIMEOUT, describe_job).await,
+            _ => match self.wait_for_job(job, JOB_TIMEOUT).await? {
+                Some(result) => check_job_result(&result, &describe_job()),
                 // The job still runs. The warden judges the restart when it ends.
                 None => Ok(()),
             },
         };
         if matches!(result, Err(BackendError::Untouched(_))) {
-            // The job was cancelled, but it may already have restarted the unit. Check that, because `begun` must say
-            // whether this action has changed anything.
-            let current = self.live.read_state(&self.request.subject).await;
+            // The job was cancelled, but it may already have restarted the unit. Check that, because `has_acted` must
+            // say whether this action has changed anything.
+            let current = self.systemd.read_state(&self.request.subject).await;
             let is_same_run = current.is_ok_and(|state| state.incarnation == self.request.run);
-            self.begun = killed || !is_same_run;
+            self.has_acted = had_acted_before_job || !is_same_run;
         }
         result
     }
@@ -299,7 +302,7 @@ impl ActionExecution<'_> {
     ///
     /// A failure is ignored: the unit may have no process left, and systemd's stop timeout still applies.
     async fn continue_processes(&self) {
-        if let Ok(manager) = manager_proxy(&self.live.connection).await {
+        if let Ok(manager) = manager_proxy(&self.systemd.connection).await {
             let _ = manager.kill_unit(&self.subject.unit, "all", Signal::CONT.as_raw()).await;
         }
     }
@@ -309,22 +312,24 @@ impl ActionExecution<'_> {
     async fn stop_and_copy(&mut self, source: &str) -> Result<ActReport, BackendError> {
         check_policy_unchanged(self.executor.load_policy(PolicyStore::recompile).await?, self.request)?;
         check_copy_source(source).await?;
-        self.stop(false).await?;
-        self.start_step_unit(COPY_LIMIT).await
+        let kill_processes = false;
+        self.stop(kill_processes).await?;
+        self.run_ladder_step_unit(COPY_TIMEOUT).await
     }
 
-    /// Stops the unit, and kills its processes if it `hangs`.
-    async fn stop(&mut self, hangs: bool) -> Result<(), BackendError> {
+    /// Stops the unit, and waits until it is down. With `kill_processes`, its processes get SIGKILL once the stop job
+    /// is queued.
+    async fn stop(&mut self, kill_processes: bool) -> Result<(), BackendError> {
         let unit = self.subject.unit.as_str();
         let job = self.queue_checked_job(JobKind::Stop).await?;
-        if hangs {
+        if kill_processes {
             // The stop job is queued, so systemd will not restart the killed process.
-            let manager = manager_proxy(&self.live.connection).await.map_err(failed_call_error)?;
+            let manager = manager_proxy(&self.systemd.connection).await.map_err(failed_call_error)?;
             manager.kill_unit(unit, "all", Signal::KILL.as_raw()).await.map_err(failed_call_error)?;
         }
 
-        let deadline = clock::deadline(JOB_LIMIT);
-        match self.wait_for_success(job, JOB_LIMIT, || format!("stop of {unit}")).await {
+        let deadline = clock::deadline(JOB_TIMEOUT);
+        match self.wait_for_job_success(job, JOB_TIMEOUT, || format!("stop of {unit}")).await {
             Err(error) if is_outcome_unknown(&error) => {
                 let is_down = self.wait_until_down(unit, deadline).await.is_some();
                 if is_down { Ok(()) } else { Err(error) }
@@ -337,18 +342,18 @@ impl ActionExecution<'_> {
     /// if systemd has already done so.
     async fn kill_and_wait(&mut self) -> Result<bool, BackendError> {
         let unit = self.subject.unit.as_str();
-        let manager = manager_proxy(&self.live.connection).await.map_err(failed_call_error)?;
+        let manager = manager_proxy(&self.systemd.connection).await.map_err(failed_call_error)?;
         // For k3s, kill only the main process, because the containers share its cgroup.
         let target = if self.subject.kind == RootSubjectKind::K3s { "main" } else { "all" };
         manager.kill_unit(unit, target, Signal::KILL.as_raw()).await.map_err(failed_call_error)?;
-        self.begun = true;
+        self.has_acted = true;
 
-        let mut states = self.live.states.clone();
+        let mut states = self.systemd.states.clone();
         let settled = states.wait_for(|states| {
             let state = states.get(&self.request.subject).copied().flatten();
             state.is_some_and(|state| self.kill_outcome(&state).is_some())
         });
-        let settled = tokio::time::timeout(KILL_LIMIT, settled).await;
+        let settled = tokio::time::timeout(KILL_TIMEOUT, settled).await;
 
         match settled {
             Ok(Ok(states)) => {
@@ -356,16 +361,17 @@ impl ActionExecution<'_> {
                 match state.and_then(|state| self.kill_outcome(&state)) {
                     Some(KillOutcome::Crashed) => Ok(true),
                     Some(KillOutcome::Restarted) => Ok(false),
-                    Some(KillOutcome::Operator(reason)) => Err(BackendError::Refused(format!(
+                    Some(KillOutcome::TakenOverByOperator(reason)) => Err(BackendError::Refused(format!(
                         "the operator took over {unit} during the repair ({reason}); not restarting it"
                     ))),
                     None => Err(BackendError::Nonsense(format!("the state of {unit} is unknown after it was killed"))),
                 }
             }
-            Ok(Err(_)) => Err(connection_lost()),
-            Err(_) => {
-                Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", KILL_LIMIT.as_secs())))
-            }
+            Ok(Err(_)) => Err(connection_lost_error()),
+            Err(_) => Err(BackendError::Refused(format!(
+                "{unit} did not exit within {} s of SIGKILL",
+                KILL_TIMEOUT.as_secs()
+            ))),
         }
     }
 
@@ -378,61 +384,68 @@ impl ActionExecution<'_> {
         }
         match classify_unit(state, self.subject.exit_zero, clock::now()) {
             UnitReading::Crashed(_) => Some(KillOutcome::Crashed),
-            UnitReading::Operator(reason) => Some(KillOutcome::Operator(reason)),
+            UnitReading::Operator(reason) => Some(KillOutcome::TakenOverByOperator(reason)),
             UnitReading::Running | UnitReading::Unknown(_) => None,
         }
     }
 
     /// Runs the step in its own unit, after the final checks.
-    async fn check_and_start_step(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
+    async fn recheck_and_run_step(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
         check_policy_unchanged(self.executor.load_policy(PolicyStore::recompile).await?, self.request)?;
         self.recheck_unit().await?;
-        self.start_step_unit(limit).await
+        self.run_ladder_step_unit(limit).await
     }
 
-    async fn start_step_unit(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
+    /// Runs the ladder step in its own unit without further checks, and waits up to `limit` for its output.
+    async fn run_ladder_step_unit(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
         let subject = &self.request.subject;
         let number = self.request.step.encode();
         self.run_unit(
-            &steps::unit_name_for(subject, number, self.action),
+            &steps::step_unit_name(subject, number, self.action),
             &steps::instance_name(subject, number),
             limit,
         )
         .await
     }
 
-    /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.
-    async fn wait_for_success(
+    /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `describe_job` describes the job in errors.
+    async fn wait_for_job_success(
         &self,
-        job: String,
+        job_path: String,
         limit: Duration,
-        what: impl Fn() -> String,
+        describe_job: impl Fn() -> String,
     ) -> Result<(), BackendError> {
-        match self.wait_for_job(job, limit).await? {
-            Some(result) => check_job_result(&result, &what()),
-            None => Err(BackendError::Refused(format!("{} did not finish within {} s", what(), limit.as_secs()))),
+        match self.wait_for_job(job_path, limit).await? {
+            Some(result) => check_job_result(&result, &describe_job()),
+            None => {
+                Err(BackendError::Refused(format!("{} did not finish within {} s", describe_job(), limit.as_secs())))
+            }
         }
     }
 
     /// Waits for a systemd job and returns its result, or `None` if it still runs after `limit`.
-    async fn wait_for_job(&self, job: String, limit: Duration) -> Result<Option<String>, BackendError> {
+    async fn wait_for_job(&self, job_path: String, limit: Duration) -> Result<Option<String>, BackendError> {
         let (answer, ended) = oneshot::channel();
-        self.live.asks.send(ObserverRequest::Job(job, answer)).await.map_err(|_| connection_lost())?;
+        self.systemd
+            .requests
+            .send(ObserverRequest::AwaitJob(job_path, answer))
+            .await
+            .map_err(|_| connection_lost_error())?;
 
         match tokio::time::timeout(limit, ended).await {
             Ok(Ok(result)) => Ok(Some(result)),
-            Ok(Err(_)) => Err(connection_lost()),
+            Ok(Err(_)) => Err(connection_lost_error()),
             Err(_elapsed) => Ok(None),
         }
     }
 }
 
 /// Interprets systemd's result for one of our jobs. `canceled` means that another job replaced it.
-fn check_job_result(result: &str, what: &str) -> Result<(), BackendError> {
+fn check_job_result(result: &str, job_description: &str) -> Result<(), BackendError> {
     match result {
         "done" => Ok(()),
-        "canceled" => Err(BackendError::Untouched(format!("{what} was cancelled by another systemd job"))),
-        other => Err(BackendError::Refused(format!("{what} ended with result `{other}`"))),
+        "canceled" => Err(BackendError::Untouched(format!("{job_description} was cancelled by another systemd job"))),
+        other => Err(BackendError::Refused(format!("{job_description} ended with result `{other}`"))),
     }
 }
 
@@ -440,7 +453,7 @@ fn check_job_result(result: &str, what: &str) -> Result<(), BackendError> {
 enum KillOutcome {
     Crashed,
     Restarted,
-    Operator(Reason),
+    TakenOverByOperator(Reason),
 }
 
 /// Turns a lost connection to systemd into `Untouched`, which means that nothing was changed. Use this only before any
@@ -453,16 +466,16 @@ fn untouched_if_unreachable(error: BackendError) -> BackendError {
 }
 
 /// Builds the check that runs just before acting. The unit must still be in the state that was voted on. Unless the
-/// action has `begun`, the request must also not have expired.
-fn final_check(
+/// action `has_acted` already, the request must also not have expired.
+fn build_final_check(
     request: &ActionRequest,
     subject: &Subject,
-    begun: bool,
+    has_acted: bool,
 ) -> impl Fn(&UnitState) -> Result<(), BackendError> + use<> {
     let request = request.clone();
     let subject = subject.clone();
     move |state| {
-        if !begun && !request.is_timely(clock::now()) {
+        if !has_acted && !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched(EXPIRED.into()));
         }
         check_unit_state(state, &subject, request.run)
@@ -471,11 +484,11 @@ fn final_check(
 
 /// Checks that the unit has not restarted since the vote, and that neither a systemd job nor the operator has
 /// intervened.
-fn check_unit_state(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<(), BackendError> {
+fn check_unit_state(state: &UnitState, subject: &Subject, voted_run: Incarnation) -> Result<(), BackendError> {
     let unit = &subject.unit;
-    if state.incarnation != wanted {
+    if state.incarnation != voted_run {
         return Err(BackendError::Untouched(format!(
-            "{unit} has restarted since the vote (current run {}, voted on {wanted})",
+            "{unit} has restarted since the vote (current run {}, voted on {voted_run})",
             state.incarnation
         )));
     }
@@ -560,7 +573,7 @@ mod tests {
         let late = ActionRequest { ordered_at: Timestamp::ZERO, ..request(Digest([0; 32])) };
         let ended = UnitState { activity: Activity::Failed, ..UnitState::never_started(late.run) };
         let refused =
-            |begun, state: &UnitState| final_check(&late, subject, begun)(state).map_err(|why| why.to_string());
+            |begun, state: &UnitState| build_final_check(&late, subject, begun)(state).map_err(|why| why.to_string());
         assert!(refused(false, &ended).unwrap_err().contains("expired"));
         // An action that has begun continues after its request expires, such as the restart after a slow `move-aside`.
         refused(true, &ended).unwrap();
@@ -582,7 +595,7 @@ mod tests {
 
     #[test]
     fn a_connection_lost_before_any_job_is_reported_as_no_change() {
-        assert!(matches!(untouched_if_unreachable(connection_lost()), BackendError::Untouched(_)));
+        assert!(matches!(untouched_if_unreachable(connection_lost_error()), BackendError::Untouched(_)));
         assert!(
             matches!(untouched_if_unreachable(BackendError::Refused("no".into())), BackendError::Refused(_)),
             "other errors are unchanged"

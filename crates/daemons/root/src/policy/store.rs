@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use zeta_bft_host::config_watch::{self, ConfigChanges};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Paths, root_policy};
+use zeta_bft_host::paths::{Paths, root_policy_path};
 use zeta_bft_policy::types::Digest;
 
 /// Size limit for each file read here. It must fit the largest one: the copy of the last valid configuration.
-const MAX_BYTES: u64 = 16 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum attempts to compile the policy while the configuration files keep changing.
 const COMPILE_ATTEMPTS: usize = 3;
 
@@ -77,8 +77,8 @@ impl PolicyStore {
 }
 
 impl CompiledPolicy {
-    fn is_compiled_from(&self, inputs: &str) -> bool {
-        self.version == VERSION && self.inputs == inputs
+    fn is_compiled_from(&self, input_fingerprint: &str) -> bool {
+        self.version == VERSION && self.inputs == input_fingerprint
     }
 }
 
@@ -89,22 +89,23 @@ pub fn fingerprint(paths: &Paths) -> String {
         let target = path.canonicalize().unwrap_or_default();
         let access = |path: &Path| path.metadata().ok().map(|meta| (meta.uid(), meta.mode()));
         let access: Vec<_> = path.ancestors().chain(target.ancestors()).map(access).collect();
-        let content = files::read_regular(path, MAX_BYTES).ok().map(|bytes| Digest::of(&bytes).0);
+        let content = files::read_regular(path, MAX_FILE_BYTES).ok().map(|bytes| Digest::of(&bytes).0);
         format!("{path:?} {access:?} {content:?}\n")
     };
     Digest::of(config_watch::input_files(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
 }
 
-/// The saved policy, if it was compiled from `inputs` and only this user can change it.
-fn read_saved_policy(paths: &Paths, inputs: &str) -> Option<CompiledPolicy> {
-    let path = root_policy(paths);
-    let file = files::open_plain(&path).ok()?;
-    let is_ours = |meta: Metadata| meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0;
-    if !is_ours(file.metadata().ok()?) || !is_ours(path.parent()?.metadata().ok()?) {
+/// The saved policy, if it was compiled from `input_fingerprint` and only this user can change it.
+fn read_saved_policy(paths: &Paths, input_fingerprint: &str) -> Option<CompiledPolicy> {
+    let path = root_policy_path(paths);
+    let file = files::open_no_follow(&path).ok()?;
+    let is_only_writable_by_us =
+        |meta: Metadata| meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0;
+    if !is_only_writable_by_us(file.metadata().ok()?) || !is_only_writable_by_us(path.parent()?.metadata().ok()?) {
         return None;
     }
-    let saved: CompiledPolicy = serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()?;
-    saved.is_compiled_from(inputs).then_some(saved)
+    let saved: CompiledPolicy = serde_json::from_slice(&files::read_limited(file, MAX_FILE_BYTES).ok()?).ok()?;
+    saved.is_compiled_from(input_fingerprint).then_some(saved)
 }
 
 /// Whether the saved policy matches the configuration files. If so, the fallback copy of the configuration
@@ -117,20 +118,20 @@ pub fn is_saved(paths: &Paths) -> bool {
 /// `is_saved` finds the copy current. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
     let mut changes = ConfigChanges::watch(paths.clone());
-    let mut first = true;
-    let mut failing = false;
+    let mut is_first_pass = true;
+    let mut is_failing = false;
     loop {
         let paths = paths.clone();
         let saving =
-            tokio::task::spawn_blocking(move || if !first && is_saved(&paths) { Ok(()) } else { save(&paths) });
+            tokio::task::spawn_blocking(move || if !is_first_pass && is_saved(&paths) { Ok(()) } else { save(&paths) });
         let saved = saving.await.unwrap_or_else(|error| Err(error.into()));
-        if !failing && let Err(error) = &saved {
+        if !is_failing && let Err(error) = &saved {
             tracing::warn!(%error, "cannot save the configuration; an invalid edit would fall back to an older copy or to none");
         }
-        first = false;
-        failing = saved.is_err();
+        is_first_pass = false;
+        is_failing = saved.is_err();
 
-        if failing {
+        if is_failing {
             tokio::time::sleep(config_watch::POLL_INTERVAL).await;
         } else {
             changes.next().await;

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Paths, last_valid_config, root_policy};
+use zeta_bft_host::paths::{Paths, last_valid_config_path, root_policy_path};
 use zeta_bft_host::systemd::request::ActionRequest;
 use zeta_bft_host::systemd::{BackendError, SystemdClient};
 use zeta_bft_policy::evidence::FaultClass;
@@ -44,8 +44,8 @@ fn chmod(path: &Path, mode: u32) {
 }
 
 fn save(paths: &Paths, compiled: &CompiledPolicy) {
-    fs::write(root_policy(paths), serde_json::to_vec(compiled).unwrap()).unwrap();
-    chmod(&root_policy(paths), 0o600);
+    fs::write(root_policy_path(paths), serde_json::to_vec(compiled).unwrap()).unwrap();
+    chmod(&root_policy_path(paths), 0o600);
 }
 
 /// A temporary node directory with a `node.toml` that contains the text `old`, and a saved policy compiled from it.
@@ -87,7 +87,7 @@ fn any_change_to_a_configuration_file_makes_the_saved_policy_stale() {
         |paths| chmod(paths.config(), 0o711),
         |paths| fs::write(paths.conf_d().join("more.toml"), "").unwrap(),
         |paths| fs::write(paths.roster(), "").unwrap(),
-        |paths| fs::write(last_valid_config(paths), "").unwrap(),
+        |paths| fs::write(last_valid_config_path(paths), "").unwrap(),
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let (_dir, paths) = node();
@@ -101,9 +101,9 @@ fn any_change_to_a_configuration_file_makes_the_saved_policy_stale() {
 #[test]
 fn a_saved_policy_that_is_writable_damaged_or_of_another_version_is_ignored() {
     let changes: [fn(&Paths); 4] = [
-        |paths| chmod(&root_policy(paths), 0o660),
+        |paths| chmod(&root_policy_path(paths), 0o660),
         |paths| chmod(paths.state(), 0o777),
-        |paths| fs::write(root_policy(paths), "{").unwrap(),
+        |paths| fs::write(root_policy_path(paths), "{").unwrap(),
         |paths| save(paths, &CompiledPolicy { version: VERSION + 1, ..compile(paths).unwrap() }),
     ];
     for (number, change) in changes.into_iter().enumerate() {
@@ -131,9 +131,9 @@ fn a_step_never_runs_the_command_of_a_stale_policy() {
     let output = || fs::read_to_string(paths.rung_output("tunnel-0")).ok();
     // Alter the saved policy but keep its fingerprint valid. The step must compile a new policy and ignore the saved
     // one.
-    let saved = fs::read_to_string(root_policy(&paths)).unwrap();
+    let saved = fs::read_to_string(root_policy_path(&paths)).unwrap();
     assert!(saved.contains("\"old\""));
-    fs::write(root_policy(&paths), saved.replace("\"old\"", "\"wrong\"")).unwrap();
+    fs::write(root_policy_path(&paths), saved.replace("\"old\"", "\"wrong\"")).unwrap();
     run(compile).unwrap();
     assert_eq!(output().as_deref(), Some("old\n"));
     fs::write(paths.node_toml(), "new").unwrap();

@@ -79,11 +79,16 @@ impl AsideTarget {
     /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
     /// below one of `directories`.
     pub fn open(directories: &[PathBuf], path: &Path) -> Result<Self, RungError> {
-        Self::open_or_whole(directories, None, path)
+        Self::open_allowing_whole_directory(directories, None, path)
     }
 
-    /// Like [`Self::open`], but also accepts a `path` that equals `whole`, a directory that may itself be the target.
-    fn open_or_whole(directories: &[PathBuf], whole: Option<&Path>, path: &Path) -> Result<Self, RungError> {
+    /// Like [`Self::open`], but also accepts a `path` that equals `whole_directory`, a directory that may itself be the
+    /// target.
+    fn open_allowing_whole_directory(
+        directories: &[PathBuf],
+        whole_directory: Option<&Path>,
+        path: &Path,
+    ) -> Result<Self, RungError> {
         let failed = |source| RungError::Aside { path: path.to_owned(), source };
         let outside = || {
             let allowed =
@@ -99,7 +104,7 @@ impl AsideTarget {
         let real = std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).map_err(failed)?.join(name);
 
         let is_below = directories.iter().any(|directory| real.starts_with(directory) && real != *directory);
-        if !is_below && whole != Some(&*real) {
+        if !is_below && whole_directory != Some(&*real) {
             return Err(outside());
         }
         Ok(Self { directory, name: name.to_owned(), real })
@@ -111,9 +116,9 @@ impl AsideTarget {
     }
 
     /// Moves or copies the file to its `.aside-` name. Returns `OLD -> NEW`.
-    pub fn put(&self, put: MoveOrCopy) -> Result<String, RungError> {
+    pub fn put(&self, move_or_copy: MoveOrCopy) -> Result<String, RungError> {
         let name = aside_name(&self.name);
-        put(self.directory.as_fd(), &self.name, &name).map_err(|source| self.aside_error(source))?;
+        move_or_copy(self.directory.as_fd(), &self.name, &name).map_err(|source| self.aside_error(source))?;
         Ok(format!("{} -> {}", self.real.display(), self.real.with_file_name(name).display()))
     }
 
@@ -136,29 +141,31 @@ fn aside_name(name: &OsStr) -> OsString {
 }
 
 /// Runs a `move-aside` or `copy-aside` step. `path` is resolved first, and the result must pass the same checks as a
-/// path in the configuration.
-pub(super) fn put_aside(grounds: AllowedDirectories<'_>, path: &str, how: AsideMode) -> Result<String, RungError> {
-    let place = open_allowed_target(grounds, path, how)?;
-    match (how, place.is_directory()?) {
-        (AsideMode::Copy, true) => directory::copy(&place),
-        (AsideMode::Copy, false) => place.put(copy_file),
-        (AsideMode::Move, true) if place.real().starts_with(grounds.whole(how)) => {
-            directory::move_empty_credentials(&place)
+/// path in the configuration. A move of a directory within k3s's `agent` directory moves only the empty credentials in
+/// it.
+pub(super) fn put_aside(allowed: AllowedDirectories<'_>, path: &str, mode: AsideMode) -> Result<String, RungError> {
+    let target = open_allowed_target(allowed, path, mode)?;
+    match (mode, target.is_directory()?) {
+        (AsideMode::Copy, true) => directory::copy(&target),
+        (AsideMode::Copy, false) => target.put(copy_file),
+        (AsideMode::Move, true) if target.real().starts_with(allowed.whole(mode)) => {
+            directory::move_empty_credentials(&target)
         }
-        (AsideMode::Move, _) => place.put(move_file),
+        (AsideMode::Move, _) => target.put(move_file),
     }
 }
 
 /// Opens `path`, and checks that a step may move or copy the file that it resolves to.
-fn open_allowed_target(grounds: AllowedDirectories<'_>, path: &str, how: AsideMode) -> Result<AsideTarget, RungError> {
-    let place = AsideTarget::open_or_whole(&grounds.folders(how), Some(&grounds.whole(how)), path.as_ref())?;
-    let real = place.real().to_string_lossy();
-    never::check_path(&real, how, grounds).map_err(|why| RungError::Never {
+fn open_allowed_target(allowed: AllowedDirectories<'_>, path: &str, mode: AsideMode) -> Result<AsideTarget, RungError> {
+    let target =
+        AsideTarget::open_allowing_whole_directory(&allowed.folders(mode), Some(&allowed.whole(mode)), path.as_ref())?;
+    let real = target.real().to_string_lossy();
+    never::check_aside_path(&real, mode, allowed).map_err(|why| RungError::Never {
         path: path.into(),
         real: real.clone().into_owned(),
         why,
     })?;
-    Ok(place)
+    Ok(target)
 }
 
 #[cfg(test)]
@@ -224,7 +231,9 @@ mod tests {
     #[test]
     fn a_top_level_directory_is_accepted_as_the_target_only_if_explicitly_allowed() {
         let files = Files::new();
-        let open = |whole, path: &Path| AsideTarget::open_or_whole(std::slice::from_ref(&files.state), whole, path);
+        let open = |whole, path: &Path| {
+            AsideTarget::open_allowing_whole_directory(std::slice::from_ref(&files.state), whole, path)
+        };
         for whole in [None, Some(&*files.state)] {
             assert!(matches!(open(whole, &files.elsewhere), Err(RungError::Outside { .. })));
         }

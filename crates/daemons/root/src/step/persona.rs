@@ -31,7 +31,7 @@ pub fn build_command(step: PersonaStep<'_>, persona: &str, own_program: &Path, d
 }
 
 /// Looks up the account that a persona's steps run as. Refuses root and a missing `uid`.
-pub fn find_login(uid: Option<u32>) -> io::Result<PasswdEntry> {
+pub fn find_persona_account(uid: Option<u32>) -> io::Result<PasswdEntry> {
     let uid = uid.filter(|uid| *uid != 0).ok_or_else(|| {
         io::Error::other("the persona's user is root, and root does not run persona-owned files; give it its own user")
     })?;
@@ -44,7 +44,7 @@ pub fn find_login(uid: Option<u32>) -> io::Result<PasswdEntry> {
 ///
 /// The child drops its supplementary groups and changes user before it enters the home directory or opens the program.
 pub(super) async fn switch_user(command: &mut Command, persona: &Subject) -> io::Result<()> {
-    let login = find_login(persona.uid)?;
+    let login = find_persona_account(persona.uid)?;
     let unit_path = bus::read_search_path(&persona.unit).await;
     let unit_path = unit_path.map_err(|error| io::Error::other(format!("cannot read the persona's PATH: {error}")))?;
 

@@ -5,7 +5,7 @@
 //!   would be refused.
 //! * Success is reported only once the changes are on disk.
 
-use super::{check_argv, persona, plain_command, run_with_limit};
+use super::{check_root_may_run, persona, plain_command, run_with_limit};
 use crate::policy::{RootPolicy, Runbook, Subject};
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
@@ -20,13 +20,13 @@ use zeta_bft_host::clock;
 use zeta_bft_host::lock::FileLock;
 use zeta_bft_host::ownership::{FileSystemView, NonRootWriter, weaknesses};
 use zeta_bft_host::paths::{Paths, ServiceManager};
-use zeta_bft_host::trusted_command::trusted_part;
+use zeta_bft_host::trusted_command::arguments_to_check;
 use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_policy::never;
 
 /// The prefix of a failed step's output if the runbook's command never started. A command that did run cannot forge
 /// this prefix, because its failure message starts with the program's name.
-pub(crate) const NOT_RUN: &str = "nothing ran: ";
+pub(crate) const NOT_RUN_PREFIX: &str = "nothing ran: ";
 
 /// The ID of the user `nobody`, and of its group.
 const NOBODY: u32 = 65534;
@@ -35,7 +35,7 @@ const NOBODY: u32 = 65534;
 pub(crate) struct RunbookTask<'a> {
     pub(crate) runbook: &'a Runbook,
     subject: &'a Subject,
-    undo: bool,
+    is_undo: bool,
 }
 
 impl<'a> RunbookTask<'a> {
@@ -43,12 +43,12 @@ impl<'a> RunbookTask<'a> {
     pub(crate) fn find(policy: &'a RootPolicy, instance: &str) -> Option<Self> {
         let mut all = policy.runbooks.iter().flat_map(|runbook| [(runbook, false), (runbook, true)]);
         let (runbook, undo) = all.find(|(runbook, undo)| runbook.instance_name(*undo) == instance)?;
-        Some(Self { runbook, subject: policy.subject(&runbook.subject)?, undo })
+        Some(Self { runbook, subject: policy.subject(&runbook.subject)?, is_undo: undo })
     }
 
     /// Runs the step or the undo, then syncs its changes to disk. Returns the command's output, or an error message.
     pub(crate) async fn carry_out(&self, paths: &Paths) -> Result<String, String> {
-        let (_lock, command) = self.prepare(paths).await.map_err(|why| format!("{NOT_RUN}{why}"))?;
+        let (_lock, command) = self.prepare(paths).await.map_err(|why| format!("{NOT_RUN_PREFIX}{why}"))?;
         let home = command.get_current_dir().unwrap_or(Path::new("/")).to_owned();
         let output = run_with_limit(command, self.runbook.limit).await.map_err(|error| error.to_string())?;
 
@@ -62,7 +62,7 @@ impl<'a> RunbookTask<'a> {
     /// and runs the runbook's precondition check.
     async fn prepare(&self, paths: &Paths) -> Result<(FileLock, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
-        if self.undo {
+        if self.is_undo {
             return Ok((
                 take_runbook_lock(paths, *limit + *check_limit).await?,
                 self.checked_command(undo, paths).await?,
@@ -85,9 +85,11 @@ impl<'a> RunbookTask<'a> {
         let mut command = plain_command(argv)?;
         match ServiceManager::for_paths(paths) {
             ServiceManager::Up => {}
-            _ if self.runbook.as_persona => persona::switch_user(&mut command, self.subject).await?,
+            ServiceManager::Systemd if self.runbook.as_persona => {
+                persona::switch_user(&mut command, self.subject).await?
+            }
             ServiceManager::Systemd => {
-                check_argv(&FileSystemView::this(), trusted_part(argv))?;
+                check_root_may_run(&FileSystemView::this(), arguments_to_check(argv))?;
                 if let Some((uid, gid)) = file_tool_user(&FileSystemView::this(), argv) {
                     command.uid(uid).gid(gid);
                 }
@@ -105,20 +107,22 @@ pub fn unmet_precondition_message(error: impl std::fmt::Display) -> String {
 /// The uid and gid to run a file tool such as `mv` as, if it works in a directory that a non-root user can change.
 /// That user could redirect the tool with a symbolic link, so the tool gets only that user's rights. `None` means run
 /// as root.
-fn file_tool_user(node: &FileSystemView, argv: &[String]) -> Option<(u32, u32)> {
-    let directories = argv[trusted_part(argv).len()..].iter().flat_map(|word| Path::new(word).ancestors().skip(1));
-    let mut weak = directories.filter_map(|directory| node.steps(directory).ok()).flat_map(|steps| weaknesses(&steps));
-    Some(match weak.next()?.writer {
+fn file_tool_user(file_system: &FileSystemView, argv: &[String]) -> Option<(u32, u32)> {
+    let directories =
+        argv[arguments_to_check(argv).len()..].iter().flat_map(|word| Path::new(word).ancestors().skip(1));
+    let mut found_weaknesses =
+        directories.filter_map(|directory| file_system.steps(directory).ok()).flat_map(|steps| weaknesses(&steps));
+    Some(match found_weaknesses.next()?.writer {
         NonRootWriter::User(uid) => (uid, PasswdEntry::for_uid(uid).map_or(NOBODY, |login| login.gid)),
         NonRootWriter::Group(gid) => (NOBODY, gid),
         NonRootWriter::Everybody => (NOBODY, NOBODY),
     })
 }
 
-/// Takes the lock that lets only one runbook run at a time. Waits up to `wait` for it.
-async fn take_runbook_lock(paths: &Paths, wait: Duration) -> Result<FileLock, Box<dyn Error>> {
+/// Takes the lock that lets only one runbook run at a time. Waits up to `max_wait` for it.
+async fn take_runbook_lock(paths: &Paths, max_wait: Duration) -> Result<FileLock, Box<dyn Error>> {
     let path = paths.rung_output("runbook.lock");
-    let deadline = clock::deadline(wait);
+    let deadline = clock::deadline(max_wait);
     let opened = File::options().create(true).append(true).mode(0o600).open(&path);
     let file = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
     loop {
@@ -151,9 +155,9 @@ mod tests {
         let tree =
             || Tree::new().file("/bin/mv", "").file("/bin/sh", "").file("/srv/lock", "").owner("/srv/lock", 9, 9);
         let [mv, sh] = ["/bin/mv", "/bin/sh"].map(|program| [program, "/srv/lock", "/srv/old"].map(String::from));
-        check_argv(&tree().node(), trusted_part(&mv)).unwrap();
-        check_argv(&tree().node(), trusted_part(&sh)).unwrap_err();
-        check_argv(&tree().owner("/bin/mv", 9, 9).node(), trusted_part(&mv)).unwrap_err();
+        check_root_may_run(&tree().node(), arguments_to_check(&mv)).unwrap();
+        check_root_may_run(&tree().node(), arguments_to_check(&sh)).unwrap_err();
+        check_root_may_run(&tree().owner("/bin/mv", 9, 9).node(), arguments_to_check(&mv)).unwrap_err();
         assert_eq!(file_tool_user(&tree().node(), &mv), None);
         assert_eq!(file_tool_user(&tree().owner("/srv", 9, 9).node(), &mv).unwrap().0, 9);
         assert_eq!(file_tool_user(&tree().owner("/srv", 0, 7).mode("/srv", 0o775).node(), &mv), Some((NOBODY, 7)));

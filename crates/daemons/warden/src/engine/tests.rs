@@ -75,7 +75,7 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
         votes: votes_in,
         statements: statements_in,
         calls: calls_in,
-        news: watch::channel(()).0,
+        state_changed: watch::channel(()).0,
     };
     let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
 
@@ -92,14 +92,14 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
         journal: None,
         bytes_until_compaction: 1,
         receipts: Receipts::default(),
-        durable: JournalHead::default(),
+        synced_head: JournalHead::default(),
         metrics,
         health: DaemonHealth::starting(),
-        returns,
+        task_results: returns,
         tracker: ProblemTracker::new(zeta_bft_status::site::LocalSetup::default(), clock::now()),
-        refusals: zeta_bft_net::grpc::refusals::RefusedProcesses::default(),
+        refused_processes: zeta_bft_net::grpc::refusals::RefusedProcesses::default(),
         outages: OutageKeeper::new(Default::default()),
-        forecasts: crate::forecasts::Forecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
+        forecasts: crate::forecasts::K3sForecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
     };
 
     let boot = BootId::default();
@@ -169,7 +169,7 @@ async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
     let (mut engine, mut inbox, ends) = engine(RecoveredJournal::default());
     let pid = std::process::id();
     let nonce = Nonce([1; 16]);
-    assert!(engine.carry_out(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
+    assert!(engine.apply_effect(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
     // Simulate a socket task that reports the challenge as sent only after several scheduler turns. Each turn blocks
     // the thread for twice the time that the engine sleeps while waiting for such reports.
     tokio::spawn(async move {
@@ -177,11 +177,11 @@ async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
             std::thread::sleep(2 * DELIVERY_TURNS * MIN_SLEEP);
             tokio::task::yield_now().await;
         }
-        assert!(ends.answers.try_send(WardenInput::ChallengeLeft { pid, nonce }).is_ok());
+        assert!(ends.answers.try_send(WardenInput::ChallengeSent { pid, nonce }).is_ok());
     });
-    let reading = engine.parts.returns.1.recv().await.unwrap();
+    let reading = engine.parts.task_results.1.recv().await.unwrap();
     let heard = take_answers_due_before(&reading, &mut inbox.answers);
-    assert!(matches!(heard[..], [WardenInput::ChallengeLeft { .. }]), "{heard:?}");
+    assert!(matches!(heard[..], [WardenInput::ChallengeSent { .. }]), "{heard:?}");
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ pub const PAGE_CAUSE_LABELS: &[&str] = &names!(PageCause);
 
 const OTHER: &str = "other";
 
-/// Returns `word` if it is in `set`, otherwise the label value `"other"`.
-pub(super) fn label_or_other(set: &[&'static str], word: &str) -> &'static str {
-    set.iter().copied().find(|member| *member == word).unwrap_or(OTHER)
+/// Returns `label` if it is in `known_labels`, otherwise the label value `"other"`.
+pub(super) fn label_or_other(known_labels: &[&'static str], label: &str) -> &'static str {
+    known_labels.iter().copied().find(|member| *member == label).unwrap_or(OTHER)
 }

@@ -16,11 +16,11 @@ pub(super) struct PostsMetrics {
 }
 
 impl PostsMetrics {
-    /// Creates the gauges for `count` guard posts. They are registered only if there is at least one post.
-    pub fn new(registry: &mut Registry, count: u32) -> Self {
+    /// Creates the gauges for `post_count` guard posts. They are registered only if there is at least one post.
+    pub fn new(registry: &mut Registry, post_count: u32) -> Self {
         let this = Self::default();
         let configured: Gauge = Gauge::default();
-        configured.set(count.into());
+        configured.set(post_count.into());
         let gauges = [
             ("zeta_bft_posts", "Guard posts that are configured", &configured),
             ("zeta_bft_posts_staffed", "Guard posts whose persona has a working vendor", &this.staffed),
@@ -31,7 +31,7 @@ impl PostsMetrics {
                 &this.failed_over,
             ),
         ];
-        if count > 0 {
+        if post_count > 0 {
             for (name, help, gauge) in gauges {
                 registry.register(name, help, gauge.clone());
             }

@@ -15,7 +15,7 @@ use zeta_bft_published::outages::{OutageRecord, UptimeState, stored_file};
 pub(super) struct RunningMarker(PathBuf);
 
 /// Continues an earlier warden's `record` in the present boot, which began at `booted_ms`. Adds the boot to the record
-/// if it is new, and writes the marker file.
+/// if it is new, and writes the marker file. A marker that another boot left behind shows an unclean shutdown.
 pub(super) fn enter_boot(
     paths: &Paths,
     record: &mut OutageRecord,
@@ -23,9 +23,9 @@ pub(super) fn enter_boot(
     booted_ms: u64,
     now_ms: u64,
 ) -> RunningMarker {
-    let path = paths.journal().with_file_name("running");
+    let marker_path = paths.journal().with_file_name("running");
     let id = boot.to_string();
-    let is_unclean = files::read_text(&path, 64).is_ok_and(|left_by| left_by != id);
+    let is_unclean = files::read_text(&marker_path, 64).is_ok_and(|marker_boot_id| marker_boot_id != id);
     let last_seen_ms = Some(record.alive_ms).filter(|alive_ms| *alive_ms > 0);
 
     let is_other_boot = match record.boot_id.replace(id.clone()) {
@@ -50,10 +50,10 @@ pub(super) fn enter_boot(
         let _ = stored_file(paths).write(record);
     }
 
-    if let Err(error) = files::replace(&path, id.as_bytes(), 0o600) {
-        warn!(path = %path.display(), %error, "cannot write the marker; an unclean shutdown may go unnoticed");
+    if let Err(error) = files::replace(&marker_path, id.as_bytes(), 0o600) {
+        warn!(path = %marker_path.display(), %error, "cannot write the marker; an unclean shutdown may go unnoticed");
     }
-    RunningMarker(path)
+    RunningMarker(marker_path)
 }
 
 impl Drop for RunningMarker {

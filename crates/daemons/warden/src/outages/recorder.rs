@@ -22,7 +22,7 @@ use zeta_bft_published::outages::{
 
 /// The engine reports its facts every few seconds. A longer gap means that the warden was suspended, or that the clock
 /// was set.
-const MAX_SILENCE_MS: u64 = 15_000;
+const MAX_REPORT_GAP_MS: u64 = 15_000;
 /// How long the agents may take to report on a new run of a unit that a timer or a socket starts.
 const NEW_RUN_LAG_MS: u64 = 15_000;
 /// How often an unchanged record is stored. A power cut loses the time since then.
@@ -31,14 +31,15 @@ const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
 
 /// Where the record must be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DueWrite {
+pub(super) enum WriteDestination {
     Publish,
     PublishAndStore,
 }
 
+/// Keeps each subject's history of uptime, outages and repairs up to date, and decides when it must be written.
 pub(crate) struct OutageRecorder {
     record: OutageRecord,
-    notes: BTreeMap<String, SubjectNotes>,
+    notes: BTreeMap<String, SubjectRuntimeState>,
     has_changed: bool,
     published_ms: u64,
     stored_ms: u64,
@@ -46,26 +47,27 @@ pub(crate) struct OutageRecorder {
 
 /// What only the running warden needs to know about a subject.
 #[derive(Default)]
-struct SubjectNotes {
+struct SubjectRuntimeState {
     /// The earliest start of a new outage. The core may date one earlier: from before a hold, or from a time when it
     /// could not see the subject.
     earliest_start_ms: u64,
     has_new_page: bool,
     /// The episode of the subject's last repair, if that was a ladder step that ran.
-    episode: Option<String>,
+    last_step_episode: Option<String>,
     /// Whether the result of the subject's last repair is in the metrics. The warden may judge it more than once.
-    is_judged: bool,
+    is_result_counted: bool,
     /// The repair results that have not been added to the metrics yet.
     counts: OutageCounts,
     /// The subject's recorded downtime when the metrics were last updated.
     counted_down_ms: u64,
 }
 
-impl SubjectNotes {
-    /// Sets the result of the subject's last repair, and returns whether that changed it.
+impl SubjectRuntimeState {
+    /// Sets the result of the subject's last repair, and returns whether that changed it. Only the first known result
+    /// is counted for the metrics.
     fn set_repair_result(&mut self, repair: &mut RecordedRepair, result: RepairResult) -> bool {
-        if result != RepairResult::Unknown && !self.is_judged {
-            self.is_judged = true;
+        if result != RepairResult::Unknown && !self.is_result_counted {
+            self.is_result_counted = true;
             self.counts.count_result(result);
         }
 
@@ -105,7 +107,7 @@ impl OutageRecorder {
     /// Updates every subject's history from the core's facts. Ends the outages of subjects that are no longer
     /// configured.
     pub(crate) fn observe(&mut self, now_ms: u64, facts: &WardenFacts) {
-        let has_time_jumped = now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS;
+        let has_time_jumped = now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_REPORT_GAP_MS;
         if has_time_jumped {
             self.mark_all_unseen();
             self.correct_boot_time(boot_time_ms(now_ms, facts.at));
@@ -134,15 +136,16 @@ impl OutageRecorder {
     /// Corrects the recorded time of this boot if it is far off. A node without a hardware clock learns the time only
     /// after the warden has started.
     fn correct_boot_time(&mut self, booted_ms: u64) {
-        let is_wrong = self.record.present_boot().is_some_and(|boot| boot.at_ms.abs_diff(booted_ms) > MAX_SILENCE_MS);
+        let is_wrong =
+            self.record.present_boot().is_some_and(|boot| boot.at_ms.abs_diff(booted_ms) > MAX_REPORT_GAP_MS);
         if is_wrong && let Some(boot) = self.record.boots.last_mut() {
             boot.at_ms = booted_ms;
         }
     }
 
     /// Notes that one page covers all of the subject's outages from `since_ms` on.
-    pub(super) fn mark_page_shared(&mut self, name: &str, since_ms: u64) {
-        let Some(subject) = self.record.subjects.get_mut(name) else { return };
+    pub(super) fn mark_page_shared(&mut self, subject_name: &str, since_ms: u64) {
+        let Some(subject) = self.record.subjects.get_mut(subject_name) else { return };
         let covered = subject.outages.iter_mut().filter(|outage| outage.end.is_none_or(|end| end.at_ms > since_ms));
 
         // The page belongs to the first of these outages, and the later ones share it.
@@ -153,7 +156,7 @@ impl OutageRecorder {
     }
 
     /// Passes on each subject's downtime and judged repairs since the last call.
-    pub(super) fn take_counts(&mut self, mut add: impl FnMut(&str, OutageCounts)) {
+    pub(super) fn take_counts(&mut self, mut on_counts: impl FnMut(&str, OutageCounts)) {
         for (name, subject) in &self.record.subjects {
             let present_ms = subject.present_span(self.record.alive_ms).map_or(0, |span| span.down_ms);
             let total_ms = subject.outages.iter().map(|outage| outage.down_ms).fold(present_ms, u64::saturating_add);
@@ -162,20 +165,21 @@ impl OutageRecorder {
             let notes = self.notes.entry(name.clone()).or_default();
             let down_ms = total_ms.saturating_sub(notes.counted_down_ms);
             notes.counted_down_ms = total_ms;
-            add(name, OutageCounts { down_ms, ..std::mem::take(&mut notes.counts) });
+            on_counts(name, OutageCounts { down_ms, ..std::mem::take(&mut notes.counts) });
         }
     }
 
     /// Notes a page about the subject's health. It takes effect with the next facts.
-    pub(crate) fn add_page(&mut self, name: &str) {
-        self.notes.entry(name.to_owned()).or_default().has_new_page = true;
+    pub(crate) fn add_page(&mut self, subject_name: &str) {
+        self.notes.entry(subject_name.to_owned()).or_default().has_new_page = true;
     }
 
-    /// Adds a repair that has ended. `episode` is `None` for a runbook.
+    /// Adds a repair that has ended, unless it was aborted or abandoned. If it follows another step of the same
+    /// episode, that step did not help. `episode` is `None` for a runbook.
     pub(crate) fn add_repair(
         &mut self,
         now_ms: u64,
-        name: &str,
+        subject_name: &str,
         action: &str,
         outcome: ActionOutcome,
         episode: Option<&str>,
@@ -186,15 +190,15 @@ impl OutageRecorder {
             ActionOutcome::WouldAct => RepairResult::NotRun,
             ActionOutcome::Aborted | ActionOutcome::Abandoned => return,
         };
-        let subject = self.record.subjects.entry(name.to_owned()).or_default();
-        let notes = self.notes.entry(name.to_owned()).or_default();
+        let subject = self.record.subjects.entry(subject_name.to_owned()).or_default();
+        let notes = self.notes.entry(subject_name.to_owned()).or_default();
 
-        let is_next_step = episode.is_some() && notes.episode.as_deref() == episode;
+        let is_next_step = episode.is_some() && notes.last_step_episode.as_deref() == episode;
         if is_next_step && let Some(last) = subject.repairs.last_mut() {
             notes.set_repair_result(last, RepairResult::DidNotHelp);
         }
-        notes.is_judged = false;
-        notes.episode = if result == RepairResult::Unknown { episode.map(str::to_owned) } else { None };
+        notes.is_result_counted = false;
+        notes.last_step_episode = if result == RepairResult::Unknown { episode.map(str::to_owned) } else { None };
 
         // A command may return after the subject works again, and still belongs to its outage.
         let mut at_ms = now_ms;
@@ -213,7 +217,7 @@ impl OutageRecorder {
     pub(super) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
         for (name, subject) in &mut self.record.subjects {
             let Some(notes) = self.notes.get_mut(name) else { continue };
-            let Some(episode) = notes.episode.as_deref() else { continue };
+            let Some(episode) = notes.last_step_episode.as_deref() else { continue };
             let Some(last) = subject.repairs.last_mut() else { continue };
 
             let result = match finding(episode) {
@@ -226,21 +230,21 @@ impl OutageRecorder {
     }
 
     /// Sets the result of the last run of the runbook that `action` names, unless it has one.
-    pub(super) fn judge_runbook(&mut self, name: &str, action: &str, result: RepairResult) {
-        let Some(subject) = self.record.subjects.get_mut(name) else { return };
+    pub(super) fn judge_runbook(&mut self, subject_name: &str, action: &str, result: RepairResult) {
+        let Some(subject) = self.record.subjects.get_mut(subject_name) else { return };
         let last = subject.repairs.iter_mut().rfind(|repair| repair.action == action);
         if let Some(last) = last
             && last.result == RepairResult::Unknown
         {
             last.result = result;
-            self.notes.entry(name.to_owned()).or_default().counts.count_result(result);
+            self.notes.entry(subject_name.to_owned()).or_default().counts.count_result(result);
             self.has_changed = true;
         }
     }
 
     /// Returns the write that is due, if any, and counts it as done. A record that is to be stored is first trimmed to
     /// its size limit.
-    pub(super) fn take_due_write(&mut self) -> Option<DueWrite> {
+    pub(super) fn take_due_write(&mut self) -> Option<WriteDestination> {
         let now_ms = self.record.alive_ms;
         let is_down = self.record.subjects.values().any(|subject| subject.state == UptimeState::Down);
         let interval_ms = if is_down { SAVE_WHEN_DOWN_MS } else { SAVE_WHEN_QUIET_MS };
@@ -248,9 +252,9 @@ impl OutageRecorder {
         let write = if std::mem::take(&mut self.has_changed) || now_ms.abs_diff(self.stored_ms) >= interval_ms {
             retention::trim_record(&mut self.record);
             self.stored_ms = now_ms;
-            DueWrite::PublishAndStore
+            WriteDestination::PublishAndStore
         } else if now_ms.abs_diff(self.published_ms) >= RENEWAL_MS {
-            DueWrite::Publish
+            WriteDestination::Publish
         } else {
             return None;
         };
@@ -259,29 +263,31 @@ impl OutageRecorder {
     }
 }
 
-/// Brings one subject's history up to `now_ms`.
-fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts: &SubjectFacts, now_ms: u64) {
+/// Brings one subject's history up to `now_ms`: derives its uptime state from the core's facts, and then opens,
+/// continues or ends its outage.
+fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectRuntimeState, facts: &SubjectFacts, now_ms: u64) {
     let has_paged = std::mem::take(&mut notes.has_new_page);
     let is_failing =
         (facts.health == SubjectHealth::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
-    let unended = subject.outages.last().filter(|outage| outage.end.is_none());
+    let open_outage = subject.outages.last().filter(|outage| outage.end.is_none());
     let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
     let may_be_new_run = facts.runs.is_triggered()
         && subject.state == UptimeState::Up
         && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
 
     // A job counts as working while it runs again, and once systemd has forgotten its failure.
-    let is_failed_job = unended.is_some() && facts.runs.awaits_good_run();
+    let is_failed_job = open_outage.is_some() && facts.runs.awaits_good_run();
 
     let state = match facts.health {
         SubjectHealth::Works | SubjectHealth::Recovering if !is_failed_job => UptimeState::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
-        SubjectHealth::Runs if unended.is_none_or(is_crash_or_hang) => UptimeState::Up,
+        SubjectHealth::Runs if open_outage.is_none_or(is_crash_or_hang) => UptimeState::Up,
         SubjectHealth::Stopped { .. } => UptimeState::Off,
+        // While repairs are held, a subject that does not work counts as off and not as down.
         _ if facts.is_held => UptimeState::Off,
         SubjectHealth::Unseen => UptimeState::Unseen,
         SubjectHealth::Unproven if !is_failing && may_be_new_run => UptimeState::Up,
-        SubjectHealth::Unproven if !is_failing && unended.is_none() => UptimeState::Unproven,
+        SubjectHealth::Unproven if !is_failing && open_outage.is_none() => UptimeState::Unproven,
         SubjectHealth::Works
         | SubjectHealth::Recovering
         | SubjectHealth::Runs
@@ -315,13 +321,17 @@ fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts:
         }
     }
 
-    let ending = match facts.health {
-        _ if state == UptimeState::Up => OutageEndReason::Recovery,
-        _ if facts.is_held => OutageEndReason::Hold,
-        SubjectHealth::Stopped { .. } => OutageEndReason::Stop,
-        _ => return,
+    let end_reason = if state == UptimeState::Up {
+        OutageEndReason::Recovery
+    } else if facts.is_held {
+        OutageEndReason::Hold
+    } else if matches!(facts.health, SubjectHealth::Stopped { .. }) {
+        OutageEndReason::Stop
+    } else {
+        return;
     };
-    end_outage(subject, OutageEnd { at_ms: now_ms, by: ending });
+    end_outage(subject, OutageEnd { at_ms: now_ms, by: end_reason });
+    // Until the core has confirmed the recovery, a new failure continues this outage.
     subject.is_in_outage &= matches!(facts.health, SubjectHealth::Runs | SubjectHealth::Recovering) && !facts.is_held;
 }
 
@@ -370,17 +380,19 @@ fn end_outage(subject: &mut SubjectHistory, end: OutageEnd) {
     }
 }
 
+/// The fault class and reason to record for the subject's outage. `None` if neither a fault nor a restart is known.
 fn outage_cause(facts: &SubjectFacts) -> Option<RecordedCause> {
     if let Some(fault) = facts.fault
         && let Some(class) = fault.class
     {
+        let has_hit_start_limit = facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit));
+        let reported_reason = if has_hit_start_limit { Reason::StartLimit } else { fault.reason };
         let reason = match fault.meaning(&facts.kind) {
             // In these cases the agents sign a reason that also has other meanings, so it would mislead here.
             VerdictMeaning::AnswersWithError | VerdictMeaning::DeadOrBusy | VerdictMeaning::Unexplained => {
                 Reason::ProbeFailed
             }
-            _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => Reason::StartLimit,
-            _ => fault.reason,
+            _ => reported_reason,
         };
         return Some(RecordedCause { class: class.to_string(), reason: reason.to_string() });
     }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use zeta_bft_published::outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeSpan, UptimeState};
 
-const KEPT_MS: u64 = 90 * 24 * 3_600_000;
+const RETENTION_MS: u64 = 90 * 24 * 3_600_000;
 /// A node has at most 64 subjects. The rest is for removed ones.
 pub(super) const MAX_SUBJECTS: usize = 100;
 pub(super) const MAX_SPANS: usize = 300;
@@ -16,7 +16,7 @@ pub(super) const MAX_BOOTS: usize = 100;
 
 /// Drops the entries that are older than 90 days, and merges or drops those that exceed a limit.
 pub(super) fn trim_record(record: &mut OutageRecord) {
-    let oldest_ms = record.alive_ms.saturating_sub(KEPT_MS);
+    let oldest_ms = record.alive_ms.saturating_sub(RETENTION_MS);
     // Always keep the present boot, because its time may be wrong until the clock is set.
     record.boots.retain(|boot| boot.at_ms >= oldest_ms || Some(&boot.id) == record.boot_id.as_ref());
     record.boots.drain(..record.boots.len().saturating_sub(MAX_BOOTS));
@@ -43,7 +43,8 @@ pub(super) fn trim_record(record: &mut OutageRecord) {
 /// Merges the neighbours that cover the least time, until `limit` entries are left. The newer half stays as it is.
 fn merge_down_to<T>(limit: usize, entries: &mut Vec<T>, start_ms: fn(&T) -> u64, merge: fn(&mut T, T)) {
     while entries.len() > limit {
-        let covered_ms = |at: &usize| start_ms(&entries[at + 2]).abs_diff(start_ms(&entries[*at]));
+        // The pair at `index` covers the time from its own start to the start of the entry that follows it.
+        let covered_ms = |index: &usize| start_ms(&entries[index + 2]).abs_diff(start_ms(&entries[*index]));
         let first = (0..limit / 2).min_by_key(covered_ms).unwrap_or_default();
 
         let second = entries.remove(first + 1);

@@ -22,15 +22,15 @@ use zeta_bft_rollback::CliKeeper;
 const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];
 
 /// Finds the obstacle that blocks the tick, and names it in the tick's error line. If a repair may remove the obstacle,
-/// it is only named and not returned. `lacked_tasks` says that the wrapper's unit was refused a new process.
+/// it is only named and not returned. `was_refused_a_process` says that the wrapper's unit hit its limit of tasks.
 pub(super) async fn find_obstacle(
     job: &TickJob,
     finished: &mut FinishedTick,
     cli: &CliKeeper,
     known_lock: &mut Option<StaleLock>,
-    lacked_tasks: bool,
+    was_refused_a_process: bool,
 ) -> Option<TickObstacle> {
-    let is_broken = finished.report.reading.fault == Some(FaultClass::Broken);
+    let is_broken = finished.report.classification.fault == Some(FaultClass::Broken);
     let repair_may_help = is_broken && job.wrapper.has_custom_repair;
     let settings = &job.wrapper.settings;
 
@@ -42,9 +42,9 @@ pub(super) async fn find_obstacle(
         return (!repair_may_help).then_some(TickObstacle::WorkingDir);
     }
 
-    let has_hung = finished.run.ended == ProcessEnd::TimedOut && finished.report.reading.fault.is_some();
+    let has_hung = finished.run.ended == ProcessEnd::TimedOut && finished.report.classification.fault.is_some();
     // Under `up`, the control group is not the persona's own.
-    if lacked_tasks
+    if was_refused_a_process
         && (is_broken || has_hung)
         && ServiceManager::for_paths(&job.wrapper.paths) == ServiceManager::Systemd
     {
@@ -61,7 +61,7 @@ pub(super) async fn find_obstacle(
 
     let lock = lock::find_stale(settings, finished, known_lock).await?;
     let error = take_error_suffix(finished);
-    finished.report.error_line = Some(own_secrets::collect(&job.env).mask_values(&format!("{lock}{error}")));
+    finished.report.error_line = Some(own_secrets::collect(&job.env).mask_known_values(&format!("{lock}{error}")));
 
     let restart_helps = is_broken
         && ServiceManager::for_paths(&job.wrapper.paths) == ServiceManager::Systemd

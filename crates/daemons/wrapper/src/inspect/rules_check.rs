@@ -18,9 +18,9 @@ pub(crate) struct RulesCheck {
     files: RuleFiles,
     /// Identifies the CLI's release. It is `None` until a tick is about to start the CLI. No validation starts it
     /// earlier, because it may be an update that kills the wrapper.
-    program: Option<String>,
+    program_fingerprint: Option<String>,
     /// The stamp of the files when the CLI last loaded them without a model.
-    validated: Option<u64>,
+    validated_stamp: Option<u64>,
     validation_error: Option<String>,
     tick_error: Option<String>,
     /// An error lasts until its hook runs or the files change, because a tick may not call the hook's tool.
@@ -30,15 +30,15 @@ pub(crate) struct RulesCheck {
 impl RulesCheck {
     /// Records the CLI's release. A new one validates the settings again, because it may load them differently.
     pub fn set_program(&mut self, program: Option<String>) {
-        if program != self.program {
-            self.program = program;
-            self.validated = None;
+        if program != self.program_fingerprint {
+            self.program_fingerprint = program;
+            self.validated_stamp = None;
         }
     }
 
     /// Reads the settings files, and tells `keeper` which of them the CLI ignores. Returns true if a run of the model
     /// is needed to show whether the CLI loads them.
-    pub async fn check(
+    pub async fn reload_and_validate(
         &mut self,
         settings: &PersonaSettings,
         runner: &CommandRunner<'_>,
@@ -53,19 +53,20 @@ impl RulesCheck {
         if has_changed {
             self.dead_hooks.clear();
             self.validation_error = None;
-            self.validated = None;
+            self.validated_stamp = None;
         }
         self.files = files;
 
         keeper.lacks_validation = false;
-        let is_unvalidated = self.program.is_some() && self.files.stamp != self.validated;
+        let is_unvalidated = self.program_fingerprint.is_some() && self.files.stamp != self.validated_stamp;
         if is_unvalidated || keeper.needs_validation() {
             self.validate(settings, runner, keeper).await;
         }
         needs_tick
     }
 
-    /// Has the CLI load its settings without a model, if it has such a check.
+    /// Has a preset's CLI load its settings without a model, if it has such a check. Records any rule that it could not
+    /// load, and tells `keeper` which files it ignores.
     async fn validate(&mut self, settings: &PersonaSettings, runner: &CommandRunner<'_>, keeper: &mut SettingsKeeper) {
         let is_preset = settings.work.ends_with_prompt;
         if !is_preset {
@@ -80,12 +81,12 @@ impl RulesCheck {
         let Some(run) = run.filter(|run| matches!(run.ended, ProcessEnd::Exited(_))) else {
             keeper.lacks_validation = keeper.needs_validation();
             // A CLI that hangs must not delay every check.
-            self.validated = if has_timed_out { self.files.stamp } else { None };
+            self.validated_stamp = if has_timed_out { self.files.stamp } else { None };
             return;
         };
 
-        self.validated = self.files.stamp;
-        self.validation_error = run.capture.rule_errors().unloaded.map(|line| own_secrets::mask(&line, runner.env));
+        self.validated_stamp = self.files.stamp;
+        self.validation_error = run.capture.rule_errors().load_error.map(|line| own_secrets::mask(&line, runner.env));
         if keeper.needs_validation() {
             keeper.record_ignored_files(ignored_files(&run.capture.stderr().lines().join("\n"))).await;
         }
@@ -95,11 +96,11 @@ impl RulesCheck {
     /// have ended before it loaded the rules.
     pub fn record_tick_errors(&mut self, errors: &RuleErrors, is_good: bool, runner: &CommandRunner<'_>) {
         let mask = |line: &String| own_secrets::mask(line, runner.env);
-        if is_good || errors.unloaded.is_some() {
-            self.tick_error = errors.unloaded.as_ref().map(mask);
+        if is_good || errors.load_error.is_some() {
+            self.tick_error = errors.load_error.as_ref().map(mask);
         }
 
-        for (hook, error) in &errors.hooks {
+        for (hook, error) in &errors.hook_start_errors {
             self.dead_hooks.remove(hook);
             if let Some(error) = error
                 && self.dead_hooks.len() < MAX_DEAD_HOOKS
@@ -112,11 +113,11 @@ impl RulesCheck {
     /// Why some rules are not in force. The CLI's own lines come first.
     pub fn errors(&self) -> impl Iterator<Item = &String> {
         let unloaded = self.validation_error.iter().chain(&self.tick_error);
-        unloaded.chain(self.dead_hooks.values()).chain(&self.files.dead_hook)
+        unloaded.chain(self.dead_hooks.values()).chain(&self.files.hook_start_error)
     }
 
     /// Whether the persona's files have deny rules, and root's have none.
     pub const fn has_only_own_deny_rules(&self) -> bool {
-        self.files.are_only_own
+        self.files.only_persona_has_deny_rules
     }
 }

@@ -9,14 +9,14 @@ use zeta_bft_host::files;
 use zeta_bft_judge::shorten_line;
 use zeta_bft_rollback::home::cli_home;
 
-const TIME_LIMIT: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 const SUCCESS_MARKER: &str = "zeta-bft-shell-works";
 const MAX_ERROR_CHARS: usize = 110;
 
 #[derive(Debug, Default)]
 pub(crate) struct ShellTest {
     /// The stamp of the start-up files with which the last test passed.
-    passed: Option<u64>,
+    passed_stamp: Option<u64>,
 }
 
 impl ShellTest {
@@ -28,19 +28,19 @@ impl ShellTest {
         tools: ToolUse,
         runner: &CommandRunner<'_>,
     ) -> Option<String> {
-        if tools.shell_has_answered {
+        if tools.shell_has_printed_output {
             return None;
         }
         let stamp = tokio::task::spawn_blocking(stamp_startup_files).await.ok()?;
-        if tools.shell.failed == 0 && self.passed == Some(stamp) {
+        if tools.shell.failed == 0 && self.passed_stamp == Some(stamp) {
             return None;
         }
 
         let shell = shell_program(cli);
         let argv = [shell.clone(), shell_flags(cli).to_owned(), format!("echo {SUCCESS_MARKER}")];
-        let run = runner.run_check(&argv, TIME_LIMIT).await?;
+        let run = runner.run_check(&argv, TEST_TIMEOUT).await?;
         let has_passed = run.capture.stdout().lines().iter().any(|line| line.ends_with(SUCCESS_MARKER));
-        self.passed = has_passed.then_some(stamp);
+        self.passed_stamp = has_passed.then_some(stamp);
 
         // A time-out or a kill may be the host's load.
         let ProcessEnd::Exited(status) = run.ended else { return None };
@@ -54,6 +54,7 @@ impl ShellTest {
     }
 }
 
+/// A hash of the metadata of the shell's start-up files, which changes when one is edited.
 fn stamp_startup_files() -> u64 {
     let home = cli_home();
     let paths = SHELL_FILES.iter().map(|name| home.join(name)).chain(std::env::var_os("BASH_ENV").map(PathBuf::from));
@@ -64,6 +65,7 @@ fn uses_login_shell(cli: Option<Harness>) -> bool {
     cli.is_none_or(|cli| preset::adapter(cli).uses_login_shell)
 }
 
+/// The shell to test: `$SHELL` if the CLI uses a login shell and that is bash or zsh, or else bash, or else sh.
 fn shell_program(cli: Option<Harness>) -> String {
     if let Ok(path) = std::env::var("SHELL")
         && uses_login_shell(cli)

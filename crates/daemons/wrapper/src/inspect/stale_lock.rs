@@ -27,14 +27,16 @@ impl fmt::Display for StaleLock {
     }
 }
 
-/// Returns the lock at `path` if it belongs to the persona, is old enough, and no process holds it.
-pub(crate) fn check_staleness(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock> {
+/// Returns the lock at `path` if it belongs to the persona, is old enough, and no process holds it. `min_age` applies
+/// to the locks of git and of a CLI's login. Any other lock must also be [`MIN_AGE_OF_OTHERS`] old.
+pub(crate) fn find_stale_lock_at(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock> {
     let metadata = path.symlink_metadata().ok()?;
     let is_own = metadata.uid() == rustix::process::geteuid().as_raw()
         || path.starts_with(working_dir)
         || path.starts_with(cli_home());
 
-    let is_login_lock = preset::adapters().filter_map(|adapter| adapter.login.lock).any(|lock| path.ends_with(lock));
+    let is_login_lock =
+        preset::adapters().filter_map(|adapter| adapter.login.refresh_lock).any(|lock| path.ends_with(lock));
     let is_short_lived = path.ends_with("index.lock") || is_login_lock || path.iter().any(|dir| dir == ".git");
     let min_age = if is_short_lived { min_age } else { min_age.max(MIN_AGE_OF_OTHERS) };
 
@@ -59,16 +61,16 @@ fn is_held(lock: &Path) -> bool {
     processes.any(|process| has_file_open(&process, &lock) || is_git_in_repository(&process, &lock))
 }
 
-fn has_file_open(process: &Path, lock: &Path) -> bool {
-    let mut descriptors = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|file| file == lock))
+fn has_file_open(process_dir: &Path, file_path: &Path) -> bool {
+    let mut descriptors = fs::read_dir(process_dir.join("fd")).into_iter().flatten().flatten();
+    descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|file| file == file_path))
 }
 
-/// Whether `process` is a git that runs in the lock's repository. git closes its lock file while it waits for an editor
-/// or a hook, so its open files do not show that it holds the lock.
-fn is_git_in_repository(process: &Path, lock: &Path) -> bool {
-    process.join("exe").read_link().is_ok_and(|program| program.ends_with("git"))
-        && process.join("cwd").read_link().is_ok_and(|dir| lock.starts_with(dir.join(".git")))
+/// Whether this process is a git that runs in the lock's repository. git closes its lock file while it waits for an
+/// editor or a hook, so its open files do not show that it holds the lock.
+fn is_git_in_repository(process_dir: &Path, lock: &Path) -> bool {
+    process_dir.join("exe").read_link().is_ok_and(|program| program.ends_with("git"))
+        && process_dir.join("cwd").read_link().is_ok_and(|dir| lock.starts_with(dir.join(".git")))
 }
 
 #[cfg(test)]
@@ -81,7 +83,7 @@ mod tests {
         let path = dir.path().join("job.lock");
         let now = UNIX_EPOCH + clock::since_unix_epoch();
         let day = Duration::from_hours(24);
-        let is_stale = || check_staleness(&path, dir.path(), MIN_AGE).is_some();
+        let is_stale = || find_stale_lock_at(&path, dir.path(), MIN_AGE).is_some();
         let create = |content: &str, modified| {
             fs::write(&path, content).unwrap();
             fs::File::open(&path).unwrap().set_modified(modified).unwrap();

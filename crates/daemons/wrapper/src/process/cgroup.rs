@@ -4,8 +4,8 @@ use procfs_core::{FromBufRead as _, ProcessCGroups};
 use std::path::{Path, PathBuf};
 
 /// The number of OOM kills in this control group so far. `None` if the kernel does not report it.
-pub(crate) fn oom_kills() -> Option<u64> {
-    oom_kills_in(&own_group_dir()?)
+pub(crate) fn oom_kill_count() -> Option<u64> {
+    oom_kill_count_in(&own_group_dir()?)
 }
 
 /// Whether unreclaimable memory exceeds half of the control group's limit. Between ticks, this indicates files left in
@@ -15,7 +15,7 @@ pub(crate) fn is_memory_half_used() -> bool {
 }
 
 /// How often a new process or thread has been refused in this control group, because of `TasksMax=`.
-pub(crate) fn refused_tasks() -> Option<u64> {
+pub(crate) fn refused_task_count() -> Option<u64> {
     read_counter(&own_group_dir()?.join("pids.events"), "max")
 }
 
@@ -30,7 +30,7 @@ fn parse_group_dir(root: &Path, groups: &str) -> Option<PathBuf> {
     Some(root.join(unified.pathname.strip_prefix('/')?))
 }
 
-fn oom_kills_in(group: &Path) -> Option<u64> {
+fn oom_kill_count_in(group: &Path) -> Option<u64> {
     read_counter(&group.join("memory.events"), "oom_kill")
 }
 
@@ -77,10 +77,10 @@ mod tests {
     fn oom_kills_are_read_from_the_wrappers_cgroup_v2() {
         let (root, group) = group();
         assert!(group.ends_with("system.slice/zeta-otto.service"));
-        assert_eq!(oom_kills_in(&group), None);
+        assert_eq!(oom_kill_count_in(&group), None);
         let events = "low 0\nhigh 0\nmax 81\noom 4\noom_kill 3\noom_group_kill 1\n";
         std::fs::write(group.join("memory.events"), events).unwrap();
-        assert_eq!(oom_kills_in(&group), Some(3));
+        assert_eq!(oom_kill_count_in(&group), Some(3));
         assert_eq!(parse_group_dir(root.path(), "4:memory:/\n"), None, "cgroup v1");
     }
 

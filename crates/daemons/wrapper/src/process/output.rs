@@ -26,22 +26,23 @@ pub(crate) struct OutputLog {
 /// bytes. `last_output` gets the time of each read.
 pub(crate) async fn capture_stream(
     mut pipe: impl AsyncRead + Unpin,
-    sink: StandardStream,
+    stream: StandardStream,
     capture: Arc<Mutex<OutputCapture>>,
     log: Option<OutputLog>,
     last_output: watch::Sender<Timestamp>,
 ) {
     let capture = || capture.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut lines = log.map(|log| LineForwarder { log, sink, line: Vec::new(), after_return: false });
+    let mut lines =
+        log.map(|log| LineForwarder { log, sink: stream, line: Vec::new(), follows_carriage_return: false });
     let mut chunk = vec![0; MAX_LINE_BYTES];
     let mut total = 0;
-    let mut passed = 0;
+    let mut forwarded = 0;
 
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         let bytes = &chunk[..read];
         total += read as u64;
         last_output.send_replace(clock::now());
-        match sink {
+        match stream {
             StandardStream::Stdout => capture().push_stdout(bytes),
             StandardStream::Stderr => capture().push_stderr(bytes),
         }
@@ -50,16 +51,16 @@ pub(crate) async fn capture_stream(
             && let Some(lines) = &mut lines
         {
             lines.push(bytes).await;
-            passed = total;
+            forwarded = total;
         }
         // Yield, so that parsing a flood of events does not delay the ping replies on this thread.
         tokio::task::yield_now().await;
     }
 
     let Some(mut lines) = lines else { return };
-    let (left_out, rest) = match sink {
-        StandardStream::Stdout => capture().stdout().after(passed),
-        StandardStream::Stderr => capture().stderr().after(passed),
+    let (left_out, rest) = match stream {
+        StandardStream::Stdout => capture().stdout().after(forwarded),
+        StandardStream::Stderr => capture().stderr().after(forwarded),
     };
     if left_out > 0 {
         lines.flush().await;
@@ -75,7 +76,7 @@ struct LineForwarder {
     sink: StandardStream,
     line: Vec<u8>,
     /// Whether the previous byte was a carriage return.
-    after_return: bool,
+    follows_carriage_return: bool,
 }
 
 impl LineForwarder {
@@ -83,15 +84,15 @@ impl LineForwarder {
     async fn push(&mut self, bytes: &[u8]) {
         for byte in bytes {
             match byte {
-                b'\n' if self.after_return && self.line.is_empty() => {}
+                b'\n' if self.follows_carriage_return && self.line.is_empty() => {}
                 b'\r' if self.line.is_empty() => {}
                 b'\n' | b'\r' => self.forward_line().await,
                 byte => self.line.push(*byte),
             }
-            self.after_return = *byte == b'\r';
+            self.follows_carriage_return = *byte == b'\r';
             if self.line.len() >= MAX_LINE_BYTES {
                 // A secret that is split would not be recognised.
-                let kept = self.log.secrets.unfinished_length(&self.line).min(MAX_LINE_BYTES / 2);
+                let kept = self.log.secrets.partial_secret_len_at_end(&self.line).min(MAX_LINE_BYTES / 2);
                 let rest = self.line.split_off(self.line.len() - kept);
                 self.forward_line().await;
                 self.line = rest;
@@ -107,9 +108,9 @@ impl LineForwarder {
     }
 
     async fn forward_line(&mut self) {
-        let mut text = self.log.secrets.mask_values(&strip_controls(&String::from_utf8_lossy(&self.line)));
+        let mut text = self.log.secrets.mask_known_values(&strip_controls(&String::from_utf8_lossy(&self.line)));
         text.push('\n');
         self.line.clear();
-        self.log.relay.pass(self.sink, text.into_bytes()).await;
+        self.log.relay.queue_line(self.sink, text.into_bytes()).await;
     }
 }

@@ -4,20 +4,20 @@
 use std::ffi::OsString;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
-/// The values of the secret variables of this process, and of those among `extra`.
-pub(crate) fn collect(extra: &[(String, OsString)]) -> KnownSecrets {
-    let own = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
+/// The values of the secret variables of this process, and of those among `extra_env`.
+pub(crate) fn collect(extra_env: &[(String, OsString)]) -> KnownSecrets {
+    let process_env = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
 
     let mut secrets = KnownSecrets::default();
-    for (name, value) in own.chain(extra.iter().cloned()) {
+    for (name, value) in process_env.chain(extra_env.iter().cloned()) {
         secrets.learn(&name, &value.to_string_lossy());
     }
     secrets
 }
 
 /// Masks the values that [`collect`] finds in `text`, and everything else that looks like a secret.
-pub(crate) fn mask(text: &str, extra: &[(String, OsString)]) -> String {
-    collect(extra).mask_lines(text)
+pub(crate) fn mask(text: &str, extra_env: &[(String, OsString)]) -> String {
+    collect(extra_env).mask_lines(text)
 }
 
 #[cfg(test)]
@@ -37,8 +37,8 @@ mod tests {
     fn a_value_is_also_masked_in_json_and_where_the_text_was_cut() {
         let secrets = collect(&[("GATEWAY_TOKEN".to_owned(), r#"plum"and\pear"#.into())]);
 
-        assert_eq!(secrets.mask_values(r#"{"text":"plum\"and\\pear"}"#), r#"{"text":"[masked]"}"#);
-        assert_eq!(secrets.mask_values("it is\n plum\"and"), "it is\n [masked]");
-        assert_eq!(secrets.mask_values("a plum"), "a plum");
+        assert_eq!(secrets.mask_known_values(r#"{"text":"plum\"and\\pear"}"#), r#"{"text":"[masked]"}"#);
+        assert_eq!(secrets.mask_known_values("it is\n plum\"and"), "it is\n [masked]");
+        assert_eq!(secrets.mask_known_values("a plum"), "a plum");
     }
 }

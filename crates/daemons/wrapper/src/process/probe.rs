@@ -27,10 +27,11 @@ pub(crate) async fn run(runner: &CommandRunner<'_>, argv: &[String], limit: Dura
     Some(probed)
 }
 
+/// Runs the probe like [`run`], but does not log the result.
 pub(crate) async fn run_unlogged(runner: &CommandRunner<'_>, argv: &[String], limit: Duration) -> Option<ProbeRun> {
     let run = runner.run_check(argv, limit.min(TIME_LIMIT)).await?;
     let result = VersionProbeResult::read(run.outcome());
     let error_line = if result == VersionProbeResult::Fails { run.error_line() } else { None };
-    let output = own_secrets::collect(runner.env).mask_values(&run.capture.stdout().lines().join("\n"));
+    let output = own_secrets::collect(runner.env).mask_known_values(&run.capture.stdout().lines().join("\n"));
     Some(ProbeRun { result, output, duration: run.duration, error_line })
 }

@@ -14,7 +14,7 @@ const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
 pub(crate) struct ProgramFile {
     pub path: PathBuf,
     /// The start of the file. Empty if it is unreadable.
-    start: String,
+    head: String,
 }
 
 impl ProgramFile {
@@ -32,20 +32,20 @@ impl ProgramFile {
             let path = found.min_by_key(|path| rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_err())?;
 
             let mut bytes = Vec::new();
-            let file = path.canonicalize().and_then(|real| files::open_plain(&real));
+            let file = path.canonicalize().and_then(|real| files::open_no_follow(&real));
             let _ = file.and_then(|file| file.take(MAX_READ_BYTES).read_to_end(&mut bytes));
-            Some(Self { path, start: String::from_utf8_lossy(&bytes).into_owned() })
+            Some(Self { path, head: String::from_utf8_lossy(&bytes).into_owned() })
         });
         search.await.ok()?
     }
 
     /// The program in the script's `#!` line. `None` if the script is cut off within that line.
     pub(crate) fn interpreter(&self) -> Option<&str> {
-        script_interpreter(self.start.split_once('\n')?.0)
+        script_interpreter(self.head.split_once('\n')?.0)
     }
 
-    /// The commands to which a shell script passes its arguments.
-    pub(crate) fn commands_given_arguments(&self) -> impl Iterator<Item = Vec<String>> {
+    /// The words of each command in a shell script that passes on the script's arguments with `$@`.
+    pub(crate) fn commands_forwarding_arguments(&self) -> impl Iterator<Item = Vec<String>> {
         self.shell_commands().filter(|words| words.iter().any(|word| word == "$@")).map(|mut words| {
             // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
             words.retain(|word| word != "--");
@@ -56,7 +56,7 @@ impl ProgramFile {
     /// The words of each line, without their quotes, if the program is a shell script.
     pub(crate) fn shell_commands(&self) -> impl Iterator<Item = Vec<String>> {
         let is_shell = self.interpreter().is_some_and(|path| SHELLS.iter().any(|name| Path::new(path).ends_with(name)));
-        let lines = self.start.lines().filter(move |line| is_shell && !line.trim_start().starts_with('#'));
+        let lines = self.head.lines().filter(move |line| is_shell && !line.trim_start().starts_with('#'));
 
         lines.map(|line| line.split_whitespace().map(|word| word.trim_matches(['"', '\'']).to_owned()).collect())
     }

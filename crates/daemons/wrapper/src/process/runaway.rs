@@ -26,7 +26,7 @@ use zeta_bft_published::runaway::RunawayTick;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The least growth that ends a tick. It leaves room for a CLI's own logs.
-const MIN_GROWTH: u64 = 8 << 20;
+const MIN_GROWTH_BYTES: u64 = 8 << 20;
 /// A tick is ended only if this many times its growth would use up the space that is left.
 const GROWTH_FACTOR: u64 = 10;
 /// See statfs(2).
@@ -36,28 +36,29 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FreeSpaceLevels {
     /// Below this, a tick may be ended.
-    floor: u8,
+    floor_percent: u8,
     /// At this level, other programs fail.
-    harm: u8,
+    harm_percent: u8,
 }
 
 impl FreeSpaceLevels {
     /// How many bytes can still be written before other programs fail.
-    fn bytes_until_harm(self, space: DiskSample) -> u64 {
+    fn bytes_until_harm(self, sample: DiskSample) -> u64 {
         // Above the kubelet's threshold, this is the whole distance from the floor to that threshold. Otherwise, any
         // write just above the threshold would end a tick.
-        if self.harm > 0 && !space.has_less_free_than(self.harm) {
-            space.percent_of_total(self.floor - self.harm)
+        if self.harm_percent > 0 && !sample.has_less_free_than(self.harm_percent) {
+            sample.percent_of_total(self.floor_percent - self.harm_percent)
         } else {
-            space.free
+            sample.free
         }
     }
 }
 
-const DEFAULT_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor: 2, harm: 0 };
+const DEFAULT_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 2, harm_percent: 0 };
 /// For the file systems of k3s and its kubelet, which evicts pods at 5 %.
-const K3S_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor: 6, harm: 5 };
+const K3S_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 6, harm_percent: 5 };
 
+/// Watches a running tick for writes that are filling a file system.
 pub(crate) struct RunawayWatch {
     disks: Arc<DiskMonitor>,
     paths: Paths,
@@ -106,27 +107,27 @@ impl RunawayWatch {
     }
 }
 
-/// Looks for a file system that the tick is filling, among those on which it has a file open. `levels` is costly, so it
-/// is called only for a file system that is low on space.
+/// Looks for a file system that the tick is filling, among those on which it has a file open. `levels_for_device` is
+/// costly, so it is called only for a file system that is low on space.
 fn find_runaway(
     samples: &WriteHistory,
     disks: &DiskMonitor,
-    levels: impl Fn(u64) -> FreeSpaceLevels,
+    levels_for_device: impl Fn(u64) -> FreeSpaceLevels,
 ) -> Option<RunawayTick> {
     let links: BTreeMap<_, _> = samples.latest.files.iter().map(|(id, file)| (id.device, &file.link)).collect();
 
     links.into_iter().find_map(|(device, link)| {
         // The descriptor may have been reused since the sample.
-        let now = DiskSample::read(link).filter(|space| space.device == device)?;
-        disks.record(now);
-        if !now.has_less_free_than(K3S_LEVELS.floor) {
+        let current = DiskSample::read(link).filter(|sample| sample.device == device)?;
+        disks.record(current);
+        if !current.has_less_free_than(K3S_LEVELS.floor_percent) {
             return None;
         }
-        let levels = levels(device);
+        let levels = levels_for_device(device);
 
         let is_tmpfs = rustix::fs::statfs(link).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC);
-        let file =
-            samples.runaway_file(&DiskChange { before: disks.emptiest_sample(device)?, now, is_tmpfs }, levels)?;
+        let file = samples
+            .runaway_file(&DiskChange { before: disks.emptiest_sample(device)?, now: current, is_tmpfs }, levels)?;
         describe_runaway(file, device, levels)
     })
 }
@@ -153,7 +154,7 @@ fn describe_runaway(file: &OpenFile, device: u64, levels: FreeSpaceLevels) -> Op
         file: path.to_string_lossy().into_owned(),
         bytes: file.bytes,
         mount_point: mount_point.to_string_lossy().into_owned(),
-        resumes_at_percent: 2 * levels.floor,
+        resumes_at_percent: 2 * levels.floor_percent,
     })
 }
 
@@ -176,6 +177,7 @@ impl WriteHistory {
         Self { earlier: VecDeque::new(), latest: WriteSample::empty(began) }
     }
 
+    /// Adds the newest sample. Of those older than [`SAMPLE_WINDOW`], only the latest is kept.
     fn push(&mut self, sample: WriteSample) {
         self.earlier.push_back(std::mem::replace(&mut self.latest, sample));
         while self.earlier.get(1).is_some_and(|next| self.latest.at.saturating_since(next.at) > SAMPLE_WINDOW) {
@@ -183,20 +185,24 @@ impl WriteHistory {
         }
     }
 
-    /// The tick's file that has grown most, if the tick is filling `disk`.
+    /// The tick's file that has grown most, if the tick is filling `disk`: the disk is below its floor, the tick's
+    /// files made more than half of its growth, and their growth is large compared with the space that is left.
     fn runaway_file(&self, disk: &DiskChange, levels: FreeSpaceLevels) -> Option<&OpenFile> {
         let DiskChange { before, now, is_tmpfs } = *disk;
-        let first = self.earlier.iter().rposition(|sample| sample.at <= before.at).unwrap_or(0);
-        let counter = |sample: &WriteSample| if is_tmpfs { sample.written } else { sample.stored };
-        let written = counter(&self.latest).saturating_sub(counter(self.earlier.get(first)?));
+        let first_index = self.earlier.iter().rposition(|sample| sample.at <= before.at).unwrap_or(0);
+        let bytes_written =
+            |sample: &WriteSample| if is_tmpfs { sample.bytes_written } else { sample.bytes_to_storage };
+        let written = bytes_written(&self.latest).saturating_sub(bytes_written(self.earlier.get(first_index)?));
 
         let files = self.latest.files.iter().filter(|(id, _)| id.device == now.device);
-        let grown: Vec<_> = files.map(|(id, file)| (self.file_growth(*id, file, first), file)).collect();
-        let growth = before.free.saturating_sub(now.free);
-        let own_growth = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(growth);
+        let grown: Vec<_> = files.map(|(id, file)| (self.file_growth(*id, file, first_index), file)).collect();
+        let disk_growth = before.free.saturating_sub(now.free);
+        let tick_growth = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(disk_growth);
 
-        let least_growth = MIN_GROWTH.max(levels.bytes_until_harm(now) / GROWTH_FACTOR);
-        let is_filling = now.has_less_free_than(levels.floor) && own_growth > growth / 2 && own_growth >= least_growth;
+        let least_growth = MIN_GROWTH_BYTES.max(levels.bytes_until_harm(now) / GROWTH_FACTOR);
+        let is_filling = now.has_less_free_than(levels.floor_percent)
+            && tick_growth > disk_growth / 2
+            && tick_growth >= least_growth;
         if !is_filling {
             return None;
         }
@@ -204,16 +210,16 @@ impl WriteHistory {
         grown.into_iter().max_by_key(|(bytes, _)| *bytes).map(|(_, file)| file)
     }
 
-    /// By how many bytes a file has grown since the sample at index `first`. If the file is older than that sample, the
-    /// size that it had when it was first seen does not count.
-    fn file_growth(&self, id: FileId, file: &OpenFile, first: usize) -> u64 {
+    /// By how many bytes a file has grown since the sample at index `first_index`. If the file is older than that
+    /// sample, the size that it had when it was first seen does not count.
+    fn file_growth(&self, id: FileId, file: &OpenFile, first_index: usize) -> u64 {
         // File times come from a coarse clock, and a tick's first file may be older than its first sample.
-        let span = self.latest.at.saturating_since(self.earlier[first].at) + POLL_INTERVAL;
+        let span = self.latest.at.saturating_since(self.earlier[first_index].at) + POLL_INTERVAL;
         if file.age.is_some_and(|age| age <= span) {
             return file.bytes;
         }
 
-        let sizes = self.earlier.range(first..).filter_map(|sample| sample.files.get(&id)).map(|file| file.bytes);
+        let sizes = self.earlier.range(first_index..).filter_map(|sample| sample.files.get(&id)).map(|file| file.bytes);
         sizes.min().map_or(0, |least| file.bytes.saturating_sub(least))
     }
 }

@@ -79,55 +79,59 @@ impl DiskSpaceState {
     }
 }
 
+/// Watches a run for its CLI's first event, and decides when silence has lasted too long.
 pub(crate) struct SilenceWatch {
     pub must_be_prompt: bool,
     /// The parent of the agents' runtime directories.
     pub run_dir: PathBuf,
-    pub start: watch::Sender<StartupState>,
+    pub startup: watch::Sender<StartupState>,
     pub disks: Arc<DiskMonitor>,
-    pub room: watch::Sender<DiskSpaceState>,
+    pub disk_space: watch::Sender<DiskSpaceState>,
 }
 
 impl SilenceWatch {
-    /// Completes when the process `pid` has had no first event for so long that it must be stopped.
+    /// Completes when the process `pid` has had no first event for so long that it must be stopped. That is also so if
+    /// its event is overdue although a full disk has space again. Never completes once `has_event` is true.
     pub(super) async fn until_silent_too_long(&self, pid: u32, has_event: impl Fn() -> bool) {
         let began = clock::now();
         let mut starvation = StarvationDetector::default();
         let mut unexcused = Duration::ZERO;
 
-        while *self.start.borrow() != StartupState::Failed {
+        while *self.startup.borrow() != StartupState::Failed {
             tokio::time::sleep(POLL_INTERVAL).await;
-            self.room.send_modify(|room| *room = room.after_sample(self.disks.is_any_full()));
+            self.disk_space.send_modify(|space| *space = space.after_sample(self.disks.is_any_full()));
             // Counting polls leaves out any time for which the wrapper itself did not run.
             if !self.is_excused(&mut starvation, pid).await {
                 unexcused += POLL_INTERVAL;
             }
             if has_event() {
-                self.record_event();
+                self.record_first_event();
                 return std::future::pending().await;
             }
 
-            let start = StartupState::from_silence(clock::now().saturating_since(began), unexcused);
-            if start == StartupState::Overdue && *self.room.borrow() == DiskSpaceState::Regained {
+            let startup = StartupState::from_silence(clock::now().saturating_since(began), unexcused);
+            if startup == StartupState::Overdue && *self.disk_space.borrow() == DiskSpaceState::Regained {
                 return;
             }
-            self.start.send_if_modified(|old| std::mem::replace(old, start) != start);
+            self.startup.send_if_modified(|old| std::mem::replace(old, startup) != startup);
         }
     }
 
-    /// Whether the current silence does not count against the CLI.
+    /// Whether the current silence does not count against the CLI: it need not be prompt, its disk is or was full, the
+    /// node is slow, or its process cannot run.
     async fn is_excused(&self, starvation: &mut StarvationDetector, pid: u32) -> bool {
         !self.must_be_prompt
-            || *self.room.borrow() != DiskSpaceState::Enough
-            || slowness::is_reported(&self.run_dir)
+            || *self.disk_space.borrow() != DiskSpaceState::Enough
+            || slowness::is_slow_node_reported(&self.run_dir)
             || matches!(
                 starvation.observe(ServiceProcesses::Main(pid)).await,
-                ProcessCondition::Stuck | ProcessCondition::Kept(_)
+                ProcessCondition::Stuck | ProcessCondition::CouldNotRun(_)
             )
     }
 
-    pub fn record_event(&self) {
-        self.start.send_modify(|start| *start = StartupState::Done { is_prompt: start.is_prompt().unwrap_or(true) });
+    /// Marks the start-up as done. It was prompt unless it had already been found late.
+    pub fn record_first_event(&self) {
+        self.startup.send_modify(|start| *start = StartupState::Done { is_prompt: start.is_prompt().unwrap_or(true) });
     }
 }
 
@@ -137,7 +141,7 @@ mod tests {
 
     fn watch(must_be_prompt: bool, run_dir: PathBuf) -> SilenceWatch {
         let (start, disks, room) = Default::default();
-        SilenceWatch { must_be_prompt, run_dir, start, disks, room }
+        SilenceWatch { must_be_prompt, run_dir, startup: start, disks, disk_space: room }
     }
 
     #[tokio::test]
@@ -151,8 +155,8 @@ mod tests {
             (false, DiskSpaceState::Regained),
             (false, DiskSpaceState::Regained),
         ] {
-            watch.room.send_modify(|room| *room = room.after_sample(is_full));
-            assert_eq!(*watch.room.borrow(), room);
+            watch.disk_space.send_modify(|room| *room = room.after_sample(is_full));
+            assert_eq!(*watch.disk_space.borrow(), room);
             assert_eq!(
                 watch.is_excused(&mut StarvationDetector::default(), std::process::id()).await,
                 room != DiskSpaceState::Enough
@@ -168,7 +172,7 @@ mod tests {
         for (must_be_prompt, delay, expected) in
             [(true, None, false), (false, None, true), (true, Some(POLL_INTERVAL), true)]
         {
-            slowness::simulate(&paths, delay).unwrap();
+            slowness::simulate_slow_node(&paths, delay).unwrap();
             let watch = watch(must_be_prompt, paths.run().to_owned());
             assert_eq!(
                 watch.is_excused(&mut StarvationDetector::default(), std::process::id()).await,

@@ -14,9 +14,9 @@ use tokio::process::Child;
 use zeta_bft_backend::children::list_children;
 
 /// The time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_millis(1500);
+const TERM_GRACE: Duration = Duration::from_millis(1500);
 /// How long to keep sending SIGKILL. Only another user's process, or a process stuck in the kernel, survives this long.
-const KILL_LIMIT: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A guard that exempts a child process and its descendants from being killed at the end of each tick. Dropping the
@@ -64,7 +64,7 @@ pub(crate) fn become_subreaper() -> std::io::Result<()> {
     children_of(getpid()).map(drop)
 }
 
-/// Kills and reaps all descendants except those of a [`SparedChild`]: SIGTERM first, then SIGKILL after [`GRACE`].
+/// Kills and reaps all descendants except those of a [`SparedChild`]: SIGTERM first, then SIGKILL after [`TERM_GRACE`].
 /// Returns the number of survivors.
 ///
 /// `leader` is the tick's first process, unless it was already reaped. A thousand processes can take seconds to end,
@@ -81,13 +81,13 @@ pub(crate) async fn kill_descendants(mut leader: Option<&mut Child>) -> usize {
         reap_orphans(leader.as_deref()).await;
 
         let remaining = tick_processes();
-        let spent = zeta_bft_host::clock::now().saturating_since(began);
-        let gives_up = last_signal == Some(Signal::KILL) && spent > GRACE + KILL_LIMIT;
+        let elapsed = zeta_bft_host::clock::now().saturating_since(began);
+        let gives_up = last_signal == Some(Signal::KILL) && elapsed > TERM_GRACE + KILL_TIMEOUT;
         if remaining.is_empty() || gives_up {
             return remaining.len();
         }
 
-        let signal = match (last_signal, spent > GRACE) {
+        let signal = match (last_signal, elapsed > TERM_GRACE) {
             (None, _) => Some(Signal::TERM),
             (Some(_), true) => Some(Signal::KILL),
             (Some(_), false) => None,

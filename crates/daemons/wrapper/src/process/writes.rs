@@ -35,15 +35,15 @@ pub(super) struct WriteSample {
     pub at: Timestamp,
     pub files: BTreeMap<FileId, OpenFile>,
     /// The bytes written to storage. Writes to a tmpfs do not count.
-    pub stored: u64,
+    pub bytes_to_storage: u64,
     /// The bytes written to anything, including pipes.
-    pub written: u64,
+    pub bytes_written: u64,
 }
 
 impl WriteSample {
     /// The sample of a tick that has no process yet.
     pub fn empty(at: Timestamp) -> Self {
-        Self { at, files: BTreeMap::new(), stored: 0, written: 0 }
+        Self { at, files: BTreeMap::new(), bytes_to_storage: 0, bytes_written: 0 }
     }
 
     /// Samples the running tick. It blocks on a hung mount.
@@ -55,8 +55,8 @@ impl WriteSample {
             writes.files.extend(links.filter_map(|link| inspect_descriptor(link.path())));
 
             if let Ok(io) = Io::from_file(process.join("io")) {
-                writes.stored = writes.stored.saturating_add(io.write_bytes);
-                writes.written = writes.written.saturating_add(io.wchar);
+                writes.bytes_to_storage = writes.bytes_to_storage.saturating_add(io.write_bytes);
+                writes.bytes_written = writes.bytes_written.saturating_add(io.wchar);
             }
         }
         writes

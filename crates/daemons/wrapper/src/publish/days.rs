@@ -21,7 +21,7 @@ pub(crate) fn publish_stored(wrapper: &WrapperConfig) {
     }
 }
 
-/// Counts a finished tick. This blocks on the disk.
+/// Adds a finished tick to its persona's counts for the day, and publishes and stores them. This blocks on the disk.
 pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
     let counts = TickCounts {
         good: is_good.into(),
@@ -29,7 +29,8 @@ pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io:
         tokens: tick.tokens.unwrap_or(0),
         cost_micros: tick.cost_usd.map_or(0, usd_to_micros),
     };
-    let report = if is_good && is_report(job) { BriefAnswer::new(tick.ended_ms, &tick.answer) } else { None };
+    let report =
+        if is_good && is_brief_only_report(job) { BriefAnswer::new(tick.ended_ms, &tick.answer) } else { None };
 
     // Prefer the published copy. It is newer than the stored one while the persona's home is full.
     let wrapper = &job.wrapper;
@@ -45,7 +46,7 @@ pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io:
 
 /// Whether the job's answer is a report that only restates the brief. The answer of a persona with more permissions
 /// could contain anything that the persona has read.
-fn is_report(job: &TickJob) -> bool {
+fn is_brief_only_report(job: &TickJob) -> bool {
     let profile = job.wrapper.posts.as_ref().and_then(|posts| posts.profiles.get(job.persona.as_str()));
     let has_permissions = profile.is_some_and(|profile| profile.permissions != Permissions::Default);
 
@@ -58,7 +59,7 @@ fn published_file(wrapper: &WrapperConfig) -> PolledFile<PersonaDays> {
         ServiceManager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
         ServiceManager::Up => None,
     };
-    persona_days::day_file(&wrapper.paths, &wrapper.persona).shared_with(reader)
+    persona_days::day_file(&wrapper.paths, &wrapper.persona).with_extra_reader(reader)
 }
 
 fn stored_path(wrapper: &WrapperConfig) -> PathBuf {

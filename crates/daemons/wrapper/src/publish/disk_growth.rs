@@ -29,7 +29,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const MAX_ENTRIES: u32 = 1_000_000;
 const MAX_DEPTH: u32 = 64;
 /// An empty file weighs this many bytes, because it takes an inode.
-const FILE_WEIGHT: u64 = 4096;
+const FILE_WEIGHT_BYTES: u64 = 4096;
 
 /// Publishes the free space and the growth of the persona's files until this future is dropped. It works on a detached
 /// thread, so that a long listing or a hung mount does not delay the wrapper's exit.
@@ -48,49 +48,50 @@ pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<DiskMonit
 }
 
 /// The state of the file systems, by device, when their files were last listed.
-struct Baseline {
-    systems: BTreeMap<u64, FileSystem>,
+struct ListingBaseline {
+    systems: BTreeMap<u64, FileSystemSpace>,
     at: Timestamp,
 }
 
-impl Baseline {
+impl ListingBaseline {
     /// Whether one of `systems` is new, or its free space has changed by a large share.
-    fn differs_from(&self, systems: &BTreeMap<u64, FileSystem>) -> bool {
+    fn differs_from(&self, systems: &BTreeMap<u64, FileSystemSpace>) -> bool {
         systems.iter().any(|(device, now)| self.systems.get(device).is_none_or(|before| before.differs_much_from(now)))
     }
 }
 
 /// Samples the file systems and publishes what is due, in a loop. Returns when the sender of `dropped` is gone.
 fn poll_until_dropped(config: &WrapperConfig, disks: &DiskMonitor, dropped: &Receiver<Infallible>) {
-    let mut baseline: Option<Baseline> = None;
-    let mut is_published = false;
-    let mut report_at = clock::now();
+    let mut baseline: Option<ListingBaseline> = None;
+    let mut is_growth_published = false;
+    let mut next_report_at = clock::now();
     loop {
         disks.sample();
         let systems = read_file_systems(&disks.roots);
         let began = clock::now();
 
-        if began >= report_at {
-            report_at = began + space::REPORT_INTERVAL;
+        if began >= next_report_at {
+            next_report_at = began + space::REPORT_INTERVAL;
             let roots = systems.values().flat_map(|system| system.roots.first());
             // A failure needs no log line, because `doctor` lists a disk that has no report.
             let _ = space::publish(&config.paths, &config.persona, roots);
         }
 
-        let is_low = systems.values().any(FileSystem::is_low);
-        let is_due = match &baseline {
+        let is_low = systems.values().any(FileSystemSpace::is_low);
+        let should_list_files = match &baseline {
             None => is_low,
             Some(baseline) => {
-                let needs_refresh = (is_low || is_published) && began.saturating_since(baseline.at) >= REFRESH_INTERVAL;
+                let needs_refresh =
+                    (is_low || is_growth_published) && began.saturating_since(baseline.at) >= REFRESH_INTERVAL;
                 baseline.differs_from(&systems) || needs_refresh
             }
         };
 
-        if is_due {
-            is_published = publish_largest_growth(config, &systems);
+        if should_list_files {
+            is_growth_published = publish_largest_growth(config, &systems);
         }
-        if is_due || baseline.is_none() {
-            baseline = Some(Baseline { systems, at: began });
+        if should_list_files || baseline.is_none() {
+            baseline = Some(ListingBaseline { systems, at: began });
         }
 
         let wait = POLL_INTERVAL.max(clock::now().saturating_since(began) * REST_FACTOR);
@@ -101,7 +102,7 @@ fn poll_until_dropped(config: &WrapperConfig, disks: &DiskMonitor, dropped: &Rec
 }
 
 /// Publishes the largest growth of the persona's files on any of `systems`. Returns whether there was any.
-fn publish_largest_growth(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystem>) -> bool {
+fn publish_largest_growth(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystemSpace>) -> bool {
     let largest = systems.iter().filter_map(|(device, system)| system.measure_growth(*device)).max();
     let is_found = largest.is_some();
     if let Err(error) = growth::publish(&config.paths, &config.persona, largest) {
@@ -111,7 +112,7 @@ fn publish_largest_growth(config: &WrapperConfig, systems: &BTreeMap<u64, FileSy
 }
 
 #[derive(Clone, Debug)]
-struct FileSystem {
+struct FileSystemSpace {
     /// The persona's directories on it. None is inside another.
     roots: Vec<PathBuf>,
     bytes: Capacity,
@@ -133,13 +134,13 @@ impl Capacity {
 
     /// Whether the free amount has changed by a large share. The change must also exceed a thousandth of the total, so
     /// that a full disk is not listed whenever a log file grows.
-    fn differs_much_from(self, now: Self) -> bool {
-        self.free.abs_diff(now.free) > (self.free / CHANGE_DIVISOR).max(self.total / 1000)
+    fn differs_much_from(self, current: Self) -> bool {
+        self.free.abs_diff(current.free) > (self.free / CHANGE_DIVISOR).max(self.total / 1000)
     }
 }
 
 /// The file systems of `roots`, by device.
-fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
+fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystemSpace> {
     let mut roots: Vec<_> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
     roots.sort();
 
@@ -152,7 +153,7 @@ fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
         let bytes = Capacity { total: size(stats.f_blocks), free: size(stats.f_bavail) };
         let inodes = Capacity { total: stats.f_files, free: stats.f_favail };
 
-        let system = systems.entry(dir.dev()).or_insert(FileSystem { roots: Vec::new(), bytes, inodes });
+        let system = systems.entry(dir.dev()).or_insert(FileSystemSpace { roots: Vec::new(), bytes, inodes });
         if !system.roots.iter().any(|outer| root.starts_with(outer)) {
             system.roots.push(root);
         }
@@ -160,7 +161,7 @@ fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
     systems
 }
 
-impl FileSystem {
+impl FileSystemSpace {
     /// Whether less than a tenth of the bytes or of the inodes is free.
     fn is_low(&self) -> bool {
         [self.bytes, self.inodes].iter().any(|capacity| capacity.free < capacity.total / 10)
@@ -173,8 +174,12 @@ impl FileSystem {
     /// Sums this user's recently written files. Returns `None` if they are too small and too few to matter.
     fn measure_growth(&self, device: u64) -> Option<DiskGrowth> {
         let since = clock::since_unix_epoch().saturating_sub(RECENT_WRITE_AGE).as_secs().cast_signed();
-        let mut walk =
-            RecentFilesWalk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
+        let mut walk = RecentFilesWalk {
+            device,
+            uid: rustix::process::geteuid().as_raw(),
+            since_unix_secs: since,
+            entries_left: MAX_ENTRIES,
+        };
         let trees: Vec<_> = self.roots.iter().filter_map(|root| walk.measure(root, MAX_DEPTH)).collect();
 
         let bytes = trees.iter().map(|tree| tree.bytes).sum();
@@ -190,7 +195,7 @@ struct RecentFilesWalk {
     device: u64,
     uid: u32,
     /// Files that were last written before this Unix time do not count.
-    since: i64,
+    since_unix_secs: i64,
     entries_left: u32,
 }
 
@@ -202,13 +207,15 @@ struct TreeUsage {
 }
 
 impl TreeUsage {
+    /// The size by which trees are compared: their bytes, plus a fixed amount for each file.
     const fn weight(&self) -> u64 {
-        self.bytes + self.files * FILE_WEIGHT
+        self.bytes + self.files * FILE_WEIGHT_BYTES
     }
 }
 
 impl RecentFilesWalk {
-    /// Sums the user's recent files at or below `path`. It follows no link, and stays on one file system.
+    /// Sums the user's recent files at or below `path`. It follows no link, and stays on one file system. `mostly_in`
+    /// becomes the deepest path that holds more than half of its parent's total. `None` if there is no such file.
     fn measure(&mut self, path: &Path, depth_left: u32) -> Option<TreeUsage> {
         self.entries_left = self.entries_left.checked_sub(1)?;
         let file = path.symlink_metadata().ok().filter(|file| file.dev() == self.device)?;
@@ -241,7 +248,7 @@ impl RecentFilesWalk {
     /// Whether the file is this user's and was written recently. This goes by the change time, because a copy or an
     /// archive can keep an old modification time.
     fn is_own_and_recent(&self, file: &Metadata) -> bool {
-        file.uid() == self.uid && file.ctime() >= self.since
+        file.uid() == self.uid && file.ctime() >= self.since_unix_secs
     }
 }
 
@@ -263,7 +270,7 @@ mod tests {
         let (device, system) = read_file_systems(&[root.join("work"), root.clone()]).pop_first().unwrap();
         let growth = |total: u64, free: u64| {
             let bytes = Capacity { total: total << 20, free: free << 20 };
-            FileSystem { bytes, inodes: Capacity { total: 0, free: 0 }, ..system.clone() }.measure_growth(device)
+            FileSystemSpace { bytes, inodes: Capacity { total: 0, free: 0 }, ..system.clone() }.measure_growth(device)
         };
 
         let found = growth(100, 0).unwrap();

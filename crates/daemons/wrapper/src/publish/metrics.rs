@@ -9,12 +9,12 @@ use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::TokenUsage;
 use zeta_bft_host::clock;
-use zeta_bft_net::exposition::{Exposition, expose};
+use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::metrics::{FixedFamily, new_registry, register, register_info, seconds_histogram, unix_seconds};
 
-const GOOD: &str = "good";
-const BROKEN: &str = "broken";
-const ENVIRONMENT: &str = "environment";
+const GOOD_LABEL: &str = "good";
+const BROKEN_LABEL: &str = "broken";
+const ENVIRONMENT_LABEL: &str = "environment";
 const TOKEN_KINDS: [&str; 4] = ["input", "output", "cache_read", "cache_write"];
 
 /// A wrapper's metrics. Clones share the values.
@@ -35,30 +35,57 @@ pub struct WrapperMetrics {
 impl WrapperMetrics {
     /// Registers every series with the value 0.
     pub fn new(persona: &PersonaId) -> Self {
-        let mut r = new_registry();
+        let mut registry = new_registry();
         // Export the persona's name, because the metrics port does not identify it: a persona's port depends on which
         // other personas exist.
-        register_info(&mut r, "zeta_bft_wrapper_info", "persona", persona.as_str());
+        register_info(&mut registry, "zeta_bft_wrapper_info", "persona", persona.as_str());
         let help = "Finished ticks, by outcome";
-        let ticks = FixedFamily::with_label(&mut r, "zeta_bft_ticks", help, "result", &[GOOD, BROKEN, ENVIRONMENT]);
-        let duration = register(&mut r, "zeta_bft_tick_duration_seconds", "Duration of ticks", seconds_histogram());
-        let running = register(&mut r, "zeta_bft_tick_running", "1 while a tick runs", Gauge::default());
+        let ticks = FixedFamily::with_label(
+            &mut registry,
+            "zeta_bft_ticks",
+            help,
+            "result",
+            &[GOOD_LABEL, BROKEN_LABEL, ENVIRONMENT_LABEL],
+        );
+        let duration =
+            register(&mut registry, "zeta_bft_tick_duration_seconds", "Duration of ticks", seconds_histogram());
+        let running = register(&mut registry, "zeta_bft_tick_running", "1 while a tick runs", Gauge::default());
         let help = "Time since the running tick last printed anything; 0 if no tick runs";
-        let silence = register(&mut r, "zeta_bft_tick_silence_seconds", help, Gauge::<f64, AtomicU64>::default());
+        let silence =
+            register(&mut registry, "zeta_bft_tick_silence_seconds", help, Gauge::<f64, AtomicU64>::default());
         let help = "Unix time at which the running tick reaches its limit; 0 if no tick runs";
-        let deadline =
-            register(&mut r, "zeta_bft_tick_deadline_timestamp_seconds", help, Gauge::<f64, AtomicU64>::default());
+        let deadline = register(
+            &mut registry,
+            "zeta_bft_tick_deadline_timestamp_seconds",
+            help,
+            Gauge::<f64, AtomicU64>::default(),
+        );
         let help = "Unix time at which the last successful tick ended";
-        let last_good =
-            register(&mut r, "zeta_bft_tick_last_good_timestamp_seconds", help, Gauge::<f64, AtomicU64>::default());
+        let last_good = register(
+            &mut registry,
+            "zeta_bft_tick_last_good_timestamp_seconds",
+            help,
+            Gauge::<f64, AtomicU64>::default(),
+        );
         let help =
             "Unix time at which the vendor says ticks can resume; 0 if the persona is not blocked or no time is known";
-        let resume_at = register(&mut r, "zeta_bft_tick_resume_timestamp_seconds", help, Gauge::default());
+        let resume_at = register(&mut registry, "zeta_bft_tick_resume_timestamp_seconds", help, Gauge::default());
         let help = "Tokens used by ticks and questions, if the CLI reports them";
-        let tokens = FixedFamily::with_label(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
+        let tokens = FixedFamily::with_label(&mut registry, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
         let help = "Cost of ticks and questions in US dollars, if the CLI reports it";
-        let cost = register(&mut r, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
-        Self { exposition: expose(r), ticks, duration, running, silence, deadline, last_good, resume_at, tokens, cost }
+        let cost = register(&mut registry, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
+        Self {
+            exposition: into_exposition(registry),
+            ticks,
+            duration,
+            running,
+            silence,
+            deadline,
+            last_good,
+            resume_at,
+            tokens,
+            cost,
+        }
     }
 
     pub fn exposition(&self) -> Exposition {
@@ -73,11 +100,11 @@ impl WrapperMetrics {
         self.running.set(0);
     }
 
-    /// Exports how long the running tick has been silent, and its deadline. `left` is the time until the tick's limit,
-    /// or `None` once it has ended.
-    pub(crate) fn set_silence(&self, silence: Duration, left: Option<Duration>) {
+    /// Exports how long the running tick has been silent, and its deadline. `time_left` is the time until the tick's
+    /// limit, or `None` once it has ended.
+    pub(crate) fn set_silence(&self, silence: Duration, time_left: Option<Duration>) {
         self.silence.set(silence.as_secs_f64());
-        self.deadline.set(left.map_or(0.0, |left| (clock::since_unix_epoch() + left).as_secs_f64()));
+        self.deadline.set(time_left.map_or(0.0, |time_left| (clock::since_unix_epoch() + time_left).as_secs_f64()));
     }
 
     pub(crate) fn add_usage(&self, usage: Option<TokenUsage>) {
@@ -94,9 +121,9 @@ impl WrapperMetrics {
     pub fn tick_ended(&self, end: &TickEnd) {
         self.running.set(0);
         let result = match end.fault {
-            None => GOOD,
-            Some(FaultClass::Environment) => ENVIRONMENT,
-            Some(_) => BROKEN,
+            None => GOOD_LABEL,
+            Some(FaultClass::Environment) => ENVIRONMENT_LABEL,
+            Some(_) => BROKEN_LABEL,
         };
         self.ticks.increment([result]);
         self.duration.observe(end.duration.as_secs_f64());

@@ -11,21 +11,22 @@ use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::clock;
 use zeta_bft_judge::TickVerdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
-use zeta_bft_published::stuck::{NoOutput, TimeoutNote};
+use zeta_bft_published::stuck::{SilentTick, TimeoutNote};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 
 /// How long a tick may print nothing before that is shown.
 const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
 
+/// Collects what the wrapper's ticks showed, and writes it to `notes.json`.
 #[derive(Default)]
 pub(crate) struct NotesFile {
     /// The verdict on the last tick of the wrapper's own persona.
     verdict: Option<TickVerdict>,
     timeout: Option<TimeoutNote>,
     recent_calls: RecentCalls,
-    no_output: Option<NoOutput>,
+    no_output: Option<SilentTick>,
     /// Stays empty with guard posts, which keep their own record.
-    recent: RecentTicks,
+    recent_ticks: RecentTicks,
     /// Whether the CLI's first event is overdue. It stays set after a tick that reaches its time limit, so that a CLI
     /// that keeps hanging gets only one warning.
     pub is_silent: bool,
@@ -34,23 +35,24 @@ pub(crate) struct NotesFile {
 }
 
 impl NotesFile {
-    /// Records a tick of the wrapper's own persona.
+    /// Records the verdict on a tick of the wrapper's own persona. It also keeps a good tick's tool calls, or what a
+    /// tick was doing when it reached its time limit.
     pub fn record_tick(&mut self, job: &TickJob, FinishedTick { run, .. }: &FinishedTick, verdict: &TickVerdict) {
         self.verdict = Some(verdict.clone());
         self.timeout = None;
 
-        if verdict.reading.fault.is_none() {
+        if verdict.classification.fault.is_none() {
             self.recent_calls.record(&run.capture, &job.env);
-        } else if run.ended == ProcessEnd::TimedOut && run.duration >= job.limit {
+        } else if run.ended == ProcessEnd::TimedOut && run.duration >= job.time_limit {
             let open_call =
                 run.capture.open_call().map(|call| failed_call::call_name(&call.tool, &call.argument, &job.env));
             self.timeout = Some(TimeoutNote { silence: run.silence, open_call });
         }
     }
 
-    /// Notes when the running tick's `silence` becomes long, or ends. `left` is the time until the tick's limit.
+    /// Notes when the running tick's `silence` becomes long, or ends. `time_left` is the time until the tick's limit.
     /// Returns whether the notes have changed.
-    pub fn record_silence(&mut self, silence: Duration, left: Duration) -> bool {
+    pub fn record_silence(&mut self, silence: Duration, time_left: Duration) -> bool {
         let is_long = silence >= NO_OUTPUT_AFTER;
         if is_long == self.no_output.is_some() {
             return false;
@@ -59,7 +61,7 @@ impl NotesFile {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let now = clock::since_unix_epoch();
         self.no_output = if is_long {
-            Some(NoOutput { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + left) })
+            Some(SilentTick { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + time_left) })
         } else {
             None
         };
@@ -69,12 +71,12 @@ impl NotesFile {
     /// Counts a tick towards the failure rate of recent ticks. A skipped tick has no verdict.
     pub fn count_tick(&mut self, verdict: Option<&TickVerdict>) {
         match verdict {
-            None => self.recent.record_skip(),
-            Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
-            Some(verdict) if verdict.reading == AWAITS_INSTALLER => {}
+            None => self.recent_ticks.record_skip(),
+            Some(verdict) if verdict.classification.fault.is_none() => self.recent_ticks.record_success(),
+            Some(verdict) if verdict.classification == AWAITS_INSTALLER => {}
             Some(verdict) => {
                 let error = verdict.error_line.as_deref().map(zeta_bft_untrusted::safe_line);
-                self.recent.record_failure(error, verdict.reading == STOPPED_TURN);
+                self.recent_ticks.record_failure(error, verdict.classification == STOPPED_TURN);
             }
         }
     }
@@ -89,7 +91,7 @@ impl NotesFile {
         notes.no_output = self.no_output;
         notes.timeout.clone_from(&self.timeout);
         notes.stall_cause = notes.stall.and_then(|stall| self.recent_calls.stall_cause(stall.ticks));
-        notes.failing_ticks = self.recent.report();
+        notes.failing_ticks = self.recent_ticks.failure_report();
 
         let old = self.written.as_ref();
         // If a stall names the failing call, no second warning about calls is opened. One that is already open stays.
@@ -152,7 +154,7 @@ mod tests {
             for reading in [failure, failure, GOOD].repeat(4) {
                 file.count_tick(Some(&TickVerdict::new(reading)));
             }
-            assert_eq!(file.recent.report().is_some(), is_reported, "{failure:?}");
+            assert_eq!(file.recent_ticks.failure_report().is_some(), is_reported, "{failure:?}");
         }
     }
 }

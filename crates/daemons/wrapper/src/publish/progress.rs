@@ -52,6 +52,7 @@ impl TickProgress {
         self.lock_state().changes
     }
 
+    /// Applies `change` to the tick state, and counts that as a change for the agents to notice.
     fn update_state<T>(&self, change: impl FnOnce(&mut TickState) -> T) -> T {
         let mut reported = self.lock_state();
         reported.changes += 1;
@@ -93,7 +94,7 @@ impl TickProgress {
             return self.end_without_result();
         }
 
-        let TickClassification { fault, reason, resume_at } = verdict.reading;
+        let TickClassification { fault, reason, resume_at } = verdict.classification;
         let CommandRun { began_at, duration, .. } = *run;
         let exit_code = if let ProcessEnd::Exited(code) = run.ended { Some(code) } else { None };
         let signal = if let ProcessEnd::Signalled(signal) = run.ended { Some(signal) } else { None };
@@ -110,7 +111,7 @@ impl TickProgress {
             tracing::info!(%persona, number, millis, "tick succeeded");
         }
 
-        match verdict.standing {
+        match verdict.weight {
             FailureWeight::Unconfirmed => {
                 self.metrics.tick_ended(&end);
                 return self.end_without_result();
@@ -118,8 +119,8 @@ impl TickProgress {
             FailureWeight::Usual => {}
             FailureWeight::Conclusive => {
                 // Raise the count so that this tick alone makes the agents vote.
-                let all_but_this = job.wrapper.broken_ticks.saturating_sub(1);
-                self.update_state(|state| state.broken_in_a_row = state.broken_in_a_row.max(all_but_this));
+                let threshold_minus_one = job.wrapper.broken_ticks_to_vote.saturating_sub(1);
+                self.update_state(|state| state.broken_in_a_row = state.broken_in_a_row.max(threshold_minus_one));
             }
         }
 

@@ -20,14 +20,20 @@ struct TickCalls {
 
 impl TickCalls {
     /// Whether `call` is among the tick's failed calls.
-    fn has_failed(&self, call: &[String; 2]) -> bool {
+    fn has_failed_call(&self, call: &CallKey) -> bool {
         self.failures.iter().any(|failure| failure.call == *call)
     }
 }
 
+/// A call's tool and its whole argument. They are only compared.
+#[derive(PartialEq)]
+struct CallKey {
+    tool: String,
+    argument: String,
+}
+
 struct CallFailure {
-    /// The tool and its whole argument. They are only compared.
-    call: [String; 2],
+    call: CallKey,
     /// A command that fails in silence, such as `grep`, has often only found nothing.
     has_error: bool,
     /// Whether its output has one of the words that git and most other tools print when they give up.
@@ -39,13 +45,14 @@ impl RecentCalls {
     /// Remembers the calls of a good tick. `env` has the tick's own variables, whose secrets are masked.
     pub fn record(&mut self, capture: &OutputCapture, env: &[(String, OsString)]) {
         let failures = capture.lasting_failures().iter().map(|failed| CallFailure {
-            call: [failed.tool.clone(), failed.argument.clone()],
+            call: CallKey { tool: failed.tool.clone(), argument: failed.argument.clone() },
             has_error: !failed.output.trim().is_empty(),
             is_fatal: FATAL_WORDS.iter().any(|word| failed.output.contains(word)),
             description: failed_call::describe(failed, env),
         });
 
-        self.0.push_front(TickCalls { has_made_no_call: capture.has_made_no_call(), failures: failures.collect() });
+        self.0
+            .push_front(TickCalls { has_made_no_call: capture.has_made_no_tool_call(), failures: failures.collect() });
         self.0.truncate(REMEMBERED_TICKS);
     }
 
@@ -61,7 +68,7 @@ impl RecentCalls {
             return None;
         }
 
-        let is_in_each = |failure: &CallFailure| recent.iter().all(|tick| tick.has_failed(&failure.call));
+        let is_in_each = |failure: &CallFailure| recent.iter().all(|tick| tick.has_failed_call(&failure.call));
         // Prefer a call that printed an error and failed in each tick, and then one whose error is fatal.
         let rank = |failure: &&CallFailure| {
             let is_repeated = is_in_each(failure);

@@ -18,7 +18,7 @@ impl TickLogger {
     /// Records a tick of the wrapper's own persona, or of a guest.
     pub(crate) async fn append(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &TickVerdict) {
         let job = job.clone();
-        let is_good = verdict.reading.fault.is_none();
+        let is_good = verdict.classification.fault.is_none();
         let tick = summarise_tick(finished, verdict);
 
         let writing = tokio::task::spawn_blocking(move || {
@@ -40,11 +40,12 @@ impl TickLogger {
     }
 }
 
+/// Builds the tick's entry for the log. The count of failed tool calls is left out unless the CLI's output shows it.
 fn summarise_tick(finished: &FinishedTick, verdict: &TickVerdict) -> LoggedTick {
     let usage = finished.report.usage;
     let capture = &finished.run.capture;
     let calls = capture.tool_use().all;
-    let shows_results = calls.total > 0 || capture.tool_calls() == Some(0);
+    let shows_call_results = calls.total > 0 || capture.tool_calls() == Some(0);
     let mut error_line = verdict.error_line.clone();
     if error_line.is_none() && finished.ends_at_cost_limit {
         error_line = Some("cut short at the daily cost limit".to_owned());
@@ -53,11 +54,11 @@ fn summarise_tick(finished: &FinishedTick, verdict: &TickVerdict) -> LoggedTick 
     LoggedTick {
         ended_ms: clock::unix_ms(),
         duration_ms: u64::try_from(finished.run.duration.as_millis()).unwrap_or(u64::MAX),
-        reason: verdict.reading.reason.to_string(),
+        reason: verdict.classification.reason.to_string(),
         error_line,
         answer: capture.answer_or_stdout(),
         tool_calls: capture.tool_calls(),
-        failed_tool_calls: shows_results.then_some(calls.failed),
+        failed_tool_calls: shows_call_results.then_some(calls.failed),
         tokens: usage.map(|usage| usage.input + usage.output + usage.cache_read + usage.cache_write),
         cost_usd: usage.and_then(|usage| usage.cost_usd),
     }

@@ -20,14 +20,14 @@ const NO_DETAILS_NOTICE: &str = "\nThe details of faults and holds are not avail
 
 /// Waits for the warden and the agents to start, so that the first brief has something to say. This never delays the
 /// tick after a repair, because the warden already answers then.
-pub(crate) async fn await_committee(job: &TickJob) {
-    let ask = || node_brief::fetch_overview(&job.wrapper.paths, TIMEOUT);
-    if !job.reporting.brief || ask().await.is_some() {
+pub(crate) async fn wait_for_committee_start(job: &TickJob) {
+    let fetch = || node_brief::fetch_overview(&job.wrapper.paths, TIMEOUT);
+    if !job.reporting.brief || fetch().await.is_some() {
         return;
     }
 
     let waiting = async {
-        while ask().await.as_ref().is_none_or(is_starting) {
+        while fetch().await.as_ref().is_none_or(is_starting) {
             tokio::time::sleep(START_POLL_INTERVAL).await;
         }
     };

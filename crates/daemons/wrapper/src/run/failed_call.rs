@@ -6,8 +6,8 @@ use zeta_bft_harness::FailedCall;
 use zeta_bft_judge::shorten_line;
 
 /// An error line has 300 characters. These limits leave room for the names of changed files.
-const ARGUMENT_CHARS: usize = 50;
-const ERROR_CHARS: usize = 110;
+const MAX_ARGUMENT_CHARS: usize = 50;
+const MAX_ERROR_CHARS: usize = 110;
 const ERROR_WORDS: [&str; 5] = ["fatal", "error", "not found", "denied", "refused"];
 
 /// Describes the call and its error in one line, with secrets masked. `env` has the tick's own variables.
@@ -15,21 +15,22 @@ pub(crate) fn describe(call: &FailedCall, env: &[(String, OsString)]) -> String 
     let output = own_secrets::mask(&call.output, env);
     let mut lines = output.lines().filter(|line| !line.trim().is_empty());
     let names_error = |line: &&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
+    // Quote the first line that names an error, or else the last line.
     let error = lines.clone().find(names_error).or_else(|| lines.next_back());
 
     let name = call_name(&call.tool, &call.argument, env);
     let status = call.exit_status.map(|status| format!(" exits with {status}")).unwrap_or_default();
 
     match error {
-        Some(error) => format!("{name}{status}: {}", shorten_line(error, ERROR_CHARS)),
+        Some(error) => format!("{name}{status}: {}", shorten_line(error, MAX_ERROR_CHARS)),
         None => format!("{name}{status} and prints nothing"),
     }
 }
 
 /// Names a call by its tool and argument, both shortened and with secrets masked.
 pub(crate) fn call_name(tool: &str, argument: &str, env: &[(String, OsString)]) -> String {
-    let tool = shorten_line(&own_secrets::mask(tool, env), ARGUMENT_CHARS);
-    let argument = shorten_line(&own_secrets::mask(argument, env), ARGUMENT_CHARS);
+    let tool = shorten_line(&own_secrets::mask(tool, env), MAX_ARGUMENT_CHARS);
+    let argument = shorten_line(&own_secrets::mask(argument, env), MAX_ARGUMENT_CHARS);
     if argument.is_empty() { tool } else { format!("{tool} `{argument}`") }
 }
 
@@ -44,7 +45,7 @@ mod tests {
             argument: format!("git pull https://otto:{}@example.org/a", "hunter2".repeat(9)),
             exit_status: Some(128),
             output: "Fetching\nfatal: planted-value is refused\nhint: try again".into(),
-            failure: zeta_bft_harness::ToolFailureKind::Ran,
+            kind: zeta_bft_harness::ToolFailureKind::RanAndFailed,
         };
 
         let line = describe(&call, &[("GH_TOKEN".to_owned(), "planted-value".into())]);

@@ -26,7 +26,8 @@ struct DirectCli {
     keeps_sessions: bool,
 }
 
-/// Runs a tick's command, and leaves no needless session behind. `None` if the tick is stopped first.
+/// Runs a tick's command, and leaves no needless session behind. A CLI that is run directly gets extra flags, and is
+/// run again without them if it rejects one. `None` if the tick is stopped first.
 pub(crate) async fn run_tick(
     job: &TickJob,
     limits: TimeLimits,
@@ -37,19 +38,19 @@ pub(crate) async fn run_tick(
     let runner = job.runner();
     let direct = find_direct_cli(&job.wrapper.settings, job.harness, command).await;
     let (Some(DirectCli { cli, keeps_sessions }), Some(new_id)) = (direct, random_uuid()) else {
-        return runner.run_as(RunPurpose::Tick(watches), command, limits, classifier.capture()).await;
+        return runner.run_command(RunPurpose::Tick(watches), command, limits, classifier.capture()).await;
     };
 
     let session = SessionCleanup::begin(cli);
     let mut flags = if keeps_sessions { Vec::new() } else { sessions::no_storage_flags(cli, command, &new_id) };
     flags.extend(rule_errors::addable_hook_flag(cli, command).map(str::to_owned));
     let argv = sessions::insert_flags(cli, command, &flags);
-    let mut run = runner.run_as(RunPurpose::Tick(watches), &argv, limits, classifier.capture()).await?;
+    let mut run = runner.run_command(RunPurpose::Tick(watches), &argv, limits, classifier.capture()).await?;
 
     if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run_as(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
-    } else if preset::adapter(cli).sessions.switch_leaves_nothing {
+        run = runner.run_command(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
+    } else if preset::adapter(cli).sessions.flag_leaves_no_files {
         // The flags have kept the CLI from storing a session. Skip the search for its files, which can be slow.
         return Some(run);
     }
@@ -79,7 +80,7 @@ async fn find_direct_cli(
 
     // The program may be a shell script that adds arguments of its own.
     let program = ProgramFile::find(command.first()?, settings.working_dir.as_deref()).await?;
-    let resumes = program.commands_given_arguments().any(|words| sessions::relies_on_sessions(cli, &words));
+    let resumes = program.commands_forwarding_arguments().any(|words| sessions::relies_on_sessions(cli, &words));
     Some(DirectCli { cli, keeps_sessions: resumes })
 }
 
@@ -104,18 +105,20 @@ impl SessionCleanup {
         Self { cli, began: UNIX_EPOCH + clock::since_unix_epoch().saturating_sub(CLOCK_SLACK) }
     }
 
-    /// Removes the files of the session `id`, and those that the CLI keeps for the temporary directory `scratch`.
-    pub(crate) async fn remove_files(self, id: Option<&str>, scratch: Option<&Path>) {
+    /// Removes the files of the session `session_id`, and those that the CLI keeps for the temporary directory
+    /// `scratch`.
+    pub(crate) async fn remove_files(self, session_id: Option<&str>, scratch: Option<&Path>) {
         let scratch = scratch.and_then(|dir| dir.file_name()?.to_str());
         let mut searches = Vec::new();
         for storage in preset::adapter(self.cli).sessions.storage {
-            if let Some(id) = id {
-                let short = id.split('-').next().unwrap_or(id);
-                let fill = |pattern: &str| pattern.replace("{id}", id).replace("{short}", short);
-                searches.extend(storage.sessions.iter().map(|pattern| (storage, fill(pattern))));
+            if let Some(session_id) = session_id {
+                let short = session_id.split('-').next().unwrap_or(session_id);
+                let fill = |pattern: &str| pattern.replace("{id}", session_id).replace("{short}", short);
+                searches.extend(storage.session_patterns.iter().map(|pattern| (storage, fill(pattern))));
             }
             if let Some(dir) = scratch {
-                searches.extend(storage.projects.iter().map(|pattern| (storage, pattern.replace("{dir}", dir))));
+                searches
+                    .extend(storage.project_patterns.iter().map(|pattern| (storage, pattern.replace("{dir}", dir))));
             }
         }
 
@@ -129,6 +132,7 @@ impl SessionCleanup {
         let _ = removal.await;
     }
 
+    /// Removes the file or directory at `path`, unless it is missing or older than the run.
     fn remove_if_new(&self, path: &Path) -> io::Result<()> {
         let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
         if metadata.created().or_else(|_| metadata.modified())? < self.began {
@@ -139,20 +143,21 @@ impl SessionCleanup {
     }
 }
 
+/// The directory in which a CLI stores its sessions: the first one that a variable names, or else its default.
 fn storage_dir(storage: &SessionStorage) -> PathBuf {
-    let moved = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
-    moved.map_or_else(|| cli_home().join(storage.default), PathBuf::from)
+    let overridden = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
+    overridden.map_or_else(|| cli_home().join(storage.default_dir), PathBuf::from)
 }
 
 /// The paths below `root` that may match `pattern`, in which each name can have one `*`.
 fn expand_glob(root: PathBuf, pattern: &str) -> Vec<PathBuf> {
     let mut paths = vec![root];
     for name in pattern.split('/') {
-        let Some((start, end)) = name.split_once('*') else {
+        let Some((prefix, suffix)) = name.split_once('*') else {
             paths = paths.iter().map(|dir| dir.join(name)).collect();
             continue;
         };
-        let matches = |name: &str| name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
+        let matches = |name: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix));
 
         let entries = paths.iter().flat_map(fs::read_dir).flatten().flatten();
         let matching = entries.filter(|entry| entry.file_name().to_str().is_some_and(matches));

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use zeta_bft_harness::TokenUsage;
-use zeta_bft_harness::daily::{DayCount, UsageCounts, today, usd_to_micros};
+use zeta_bft_harness::daily::{DayCount, UsageCounts, today_utc, usd_to_micros};
 use zeta_bft_posts::{questions, status};
 
 /// How long a question waits for its count to be saved. The fault that it asks about may be a hung disk.
@@ -32,11 +32,12 @@ struct DailyCounts {
 }
 
 impl DailyAllowance {
+    /// Loads the stored count of questions, if a daily limit applies, and publishes it if it is today's.
     pub(crate) fn open(wrapper: &WrapperConfig) -> Arc<Self> {
         let WrapperConfig { persona, paths, settings, posts, .. } = wrapper;
         let is_limited = match posts {
-            Some(posts) => posts.plan.has_limits(),
-            None => settings.work.limits.is_set(),
+            Some(posts) => posts.plan.has_daily_limits(),
+            None => settings.work.limits.has_any_limit(),
         };
         let file = is_limited.then(|| counts_file::path(paths, persona).with_extension("questions.json"));
         let questions: DayCount = match &file {
@@ -46,18 +47,18 @@ impl DailyAllowance {
 
         let counts = Mutex::new(DailyCounts { questions, ..DailyCounts::default() });
         let allowance = Self { wrapper: wrapper.clone(), file, counts, saving: Mutex::default() };
-        if questions.day == today() {
+        if questions.day == today_utc() {
             allowance.publish_for_posts(questions);
         }
         Arc::new(allowance)
     }
 
-    pub(crate) fn set_ticks(&self, ticks: DayCount) {
+    pub(crate) fn set_tick_count(&self, ticks: DayCount) {
         self.lock_counts().ticks = ticks;
     }
 
     pub(crate) fn questions_today(&self) -> UsageCounts {
-        self.lock_counts().questions.used_on(today())
+        self.lock_counts().questions.used_on(today_utc())
     }
 
     /// Returns whether the limits allow one more question, and if so counts it.
@@ -66,7 +67,7 @@ impl DailyAllowance {
         let admit = move || {
             let mut counts = this.lock_counts();
             let is_admitted = !this.is_exhausted(&counts);
-            counts.questions.add(today(), UsageCounts { ticks: is_admitted.into(), ..UsageCounts::default() });
+            counts.questions.add(today_utc(), UsageCounts { ticks: is_admitted.into(), ..UsageCounts::default() });
             is_admitted
         };
         let is_admitted = tokio::task::spawn_blocking(admit).await.unwrap_or(false);
@@ -80,14 +81,15 @@ impl DailyAllowance {
     pub(crate) async fn charge_question(self: &Arc<Self>, usage: TokenUsage) {
         self.lock_counts()
             .questions
-            .add(today(), UsageCounts::from_run(Some(usage), usage.cost_usd.map_or(0, usd_to_micros)));
+            .add(today_utc(), UsageCounts::from_run(Some(usage), usage.cost_usd.map_or(0, usd_to_micros)));
         self.save().await;
     }
 
-    /// Whether a daily limit allows no further question.
+    /// Whether a daily limit allows no further question. With guard posts, this goes by their plan and the usage that
+    /// they and the other wrappers have published.
     fn is_exhausted(&self, counts: &DailyCounts) -> bool {
         let WrapperConfig { persona, paths, settings, posts, .. } = &self.wrapper;
-        let day = today();
+        let day = today_utc();
         let Some(plan) = posts.as_ref().map(|posts| &posts.plan) else {
             return counts
                 .ticks
@@ -96,11 +98,11 @@ impl DailyAllowance {
                 .reaches_any_limit(settings.work.limits, 1);
         };
 
-        let published = status::read_board(paths, plan.count).and_then(|board| board.usage);
+        let published = status::read_board(paths, plan.post_count).and_then(|board| board.usage);
         let mut usage = published.filter(|usage| usage.day == day).unwrap_or_default();
-        let mut asked = questions::read_counts(paths, plan);
-        asked.insert(persona.to_string(), counts.questions);
-        usage.merge_question_counts(day, &asked);
+        let mut question_counts = questions::read_counts(paths, plan);
+        question_counts.insert(persona.to_string(), counts.questions);
+        usage.merge_question_counts(day, &question_counts);
         usage.is_at_question_limit(plan, persona.as_str())
     }
 

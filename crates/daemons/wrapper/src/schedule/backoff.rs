@@ -11,35 +11,35 @@ const JITTER: f64 = 0.2;
 const MAX_AFTER_RESET: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(crate) struct TickWait {
+pub(crate) struct TickBackoff {
     interval: Duration,
     cap: Duration,
     doubling: Backoff,
 }
 
-impl TickWait {
+impl TickBackoff {
     /// Waits range from `interval` to `cap`. If `cap` is less than `interval`, every wait is `interval`.
     pub fn new(interval: Duration, cap: Duration) -> Self {
         Self { interval, cap, doubling: Backoff::new(interval, cap) }
     }
 
-    /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
-    /// supplies the jitter, and must be uniformly distributed.
-    pub fn next_wait(&mut self, reading: TickClassification, now: Duration, random: u32) -> Duration {
+    /// How long to wait before the next tick. After an environment fault, the wait lasts until the vendor's reset time
+    /// if that is known, and otherwise doubles. `random` supplies the jitter, and must be uniformly distributed.
+    pub fn next_wait(&mut self, last_tick: TickClassification, since_epoch: Duration, random: u32) -> Duration {
         // Backing off saves requests and money. It does not help a node that lacks disk space or memory, and a tick may
         // even free those.
-        let lacks_resource = matches!(reading.reason, Reason::DiskFull | Reason::OutOfMemory);
-        if reading.fault != Some(FaultClass::Environment) || lacks_resource {
+        let lacks_resource = matches!(last_tick.reason, Reason::DiskFull | Reason::OutOfMemory);
+        if last_tick.fault != Some(FaultClass::Environment) || lacks_resource {
             self.doubling.reset();
             return self.interval;
         }
 
         let jitter = |wait: Duration| wait.mul_f64(JITTER * f64::from(random) / f64::from(u32::MAX));
-        let wait = match reading.resume_at {
+        let wait = match last_tick.resume_at {
             Some(at) => {
-                let left = Duration::from_secs(at).saturating_sub(now).min(self.cap);
+                let until_reset = Duration::from_secs(at).saturating_sub(since_epoch).min(self.cap);
                 // Cap the wait, in case the vendor's reset time was misread.
-                (left + jitter(left).min(MAX_AFTER_RESET)).min(self.cap - jitter(self.cap))
+                (until_reset + jitter(until_reset).min(MAX_AFTER_RESET)).min(self.cap - jitter(self.cap))
             }
             None => {
                 let wait = self.doubling.next_delay();
@@ -58,7 +58,7 @@ mod tests {
     const BLOCKED: TickClassification = reading::environment(Reason::Quota);
 
     fn waits(interval: u64, readings: &[TickClassification], random: u32) -> Vec<u64> {
-        let mut backoff = TickWait::new(Duration::from_secs(interval), Duration::from_secs(900));
+        let mut backoff = TickBackoff::new(Duration::from_secs(interval), Duration::from_secs(900));
         readings
             .iter()
             .map(|reading| backoff.next_wait(*reading, Duration::from_secs(1000), random).as_secs())

@@ -15,12 +15,13 @@ use zeta_bft_harness::{TickClassification, preset};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
+/// Remembers what a persona's CLI last said about its login, to notice a logout or a new login.
 #[derive(Debug, Default)]
 pub(crate) struct LoginWatch {
     /// What the CLI last said about its login. It is asked only if the persona is quiet or logged out.
     login: Option<LoginStatus>,
     /// The stamps of the CLI's files at that time.
-    pub(super) files: Option<LoginStamps>,
+    pub(super) file_stamps: Option<LoginStamps>,
 }
 
 /// The stamps of a CLI's login files and of its settings, which can hold a key.
@@ -43,7 +44,7 @@ impl LoginWatch {
     /// the job is stopped first.
     pub(crate) async fn was_logged_out(&mut self, job: &TickJob) -> Option<bool> {
         let before = self.login;
-        let is_unchanged = self.files == Some(stamp_files(job).await);
+        let is_unchanged = self.file_stamps == Some(stamp_files(job).await);
         let is_answer_current = is_unchanged && before.is_some();
         if before != Some(LoginStatus::Unsupported) && !is_answer_current {
             self.ask_cli(job).await?;
@@ -78,10 +79,10 @@ impl LoginWatch {
     }
 
     /// Forgets the login after a tick that casts doubt on it. Damaged settings can also garble the CLI's answer.
-    pub(crate) fn forget_if_doubtful(&mut self, reading: TickClassification, is_new_program: bool) {
+    pub(crate) fn forget_if_doubtful(&mut self, last_tick: TickClassification, is_new_program: bool) {
         let may_be_garbled =
-            self.login == Some(LoginStatus::Unsupported) && (reading.fault.is_some() || is_new_program);
-        if reading.reason == Reason::Auth || may_be_garbled {
+            self.login == Some(LoginStatus::Unsupported) && (last_tick.fault.is_some() || is_new_program);
+        if last_tick.reason == Reason::Auth || may_be_garbled {
             self.login = None;
         }
     }
@@ -97,15 +98,15 @@ impl LoginWatch {
         let argv: Vec<_> = [program.as_str()].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
 
         let logins = stamp_files(job).await.logins;
-        let run = job.runner().run_check(&argv, job.limit.min(probe::TIME_LIMIT)).await?;
+        let run = job.runner().run_check(&argv, job.time_limit.min(probe::TIME_LIMIT)).await?;
         // Stamp the settings after the run, because claude may write its state file at any start.
         let settings = stamp_files(job).await.settings;
 
         if let Some(answer) = login::parse_status(run.outcome()) {
             self.login = Some(answer);
-            self.files = Some(LoginStamps { logins, settings });
+            self.file_stamps = Some(LoginStamps { logins, settings });
         } else {
-            self.files = None;
+            self.file_stamps = None;
         }
         Some(())
     }
@@ -115,22 +116,30 @@ impl LoginWatch {
 /// Nothing else from the login's file leaves this function.
 pub(crate) async fn read_expiry_ms(settings: &PersonaSettings) -> Option<u64> {
     let cli = settings.likely_cli()?;
-    let end = preset::adapter(cli).login.end.as_ref()?;
+    let expiry_spec = preset::adapter(cli).login.expiry.as_ref()?;
     let working_dir = settings.working_dir.clone().unwrap_or_default();
     let read = move || {
-        let places = CliDirectories { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
-        let content = |path: PathBuf| files::read_regular(&path, files::SMALL_FILE);
-        let ends_ms =
-            places.login_paths(cli).into_iter().flat_map(content).find_map(|file| login::expires_at_ms(end, &file))?;
+        let directories =
+            CliDirectories { home: &cli_home(), working_dir: &working_dir, read_path_variable: path_variable };
+        let read_file = |path: PathBuf| files::read_regular(&path, files::SMALL_FILE);
+        let ends_ms = directories
+            .login_paths(cli)
+            .into_iter()
+            .flat_map(read_file)
+            .find_map(|file| login::expires_at_ms(expiry_spec, &file))?;
 
-        let mut paths: Vec<_> =
-            places.settings_files(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path).collect();
+        let mut paths: Vec<_> = directories
+            .settings_files(cli)
+            .into_iter()
+            .filter(|file| !file.is_cli_state)
+            .map(|file| file.path)
+            .collect();
         if let Some((managed, dir)) = managed_rules(cli) {
             let drop_ins = dir.path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
             paths.extend(managed.iter().map(PathBuf::from).chain(drop_ins.filter(|path| dir.includes_file(path))));
         }
-        let settings: Vec<_> = paths.into_iter().flat_map(content).collect();
-        if login::has_other_credential(end, &settings, |name| std::env::var(name).ok()) {
+        let settings: Vec<_> = paths.into_iter().flat_map(read_file).collect();
+        if login::has_other_credential(expiry_spec, &settings, |name| std::env::var(name).ok()) {
             return None;
         }
         Some(ends_ms)
@@ -146,10 +155,11 @@ async fn stamp_files(job: &TickJob) -> LoginStamps {
     let working_dir = job.working_dir().unwrap_or(Path::new(".")).to_owned();
 
     let read = move || {
-        let places = CliDirectories { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
-        let logins = places.login_paths(cli).into_iter().filter(|path| !path.is_dir());
+        let directories =
+            CliDirectories { home: &cli_home(), working_dir: &working_dir, read_path_variable: path_variable };
+        let logins = directories.login_paths(cli).into_iter().filter(|path| !path.is_dir());
         let logins = files::metadata_hash(logins);
-        let settings = files::metadata_hash(places.settings_files(cli).into_iter().map(|file| file.path));
+        let settings = files::metadata_hash(directories.settings_files(cli).into_iter().map(|file| file.path));
         LoginStamps { logins, settings }
     };
     tokio::task::spawn_blocking(read).await.unwrap_or_default()

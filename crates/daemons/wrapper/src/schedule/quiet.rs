@@ -19,7 +19,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::VersionProbeResult;
 use zeta_bft_host::clock;
-use zeta_bft_rollback::{CliSetup, RollbackKeeper, find_version};
+use zeta_bft_rollback::{CliSetupFingerprint, RollbackKeeper, find_version};
 use zeta_bft_status::overview::NodeOverview;
 
 /// How long the CLI's answers are trusted. No file shows a login in a keyring, or all that a launcher starts.
@@ -31,7 +31,7 @@ pub(crate) struct QuietState {
     /// The schedules of the wrapper's own persona and of its guests.
     schedules: BTreeMap<PersonaId, QuietSchedule>,
     /// The CLI with which the own persona's last tick began.
-    tested: Option<CliIdentity>,
+    tested_cli: Option<CliIdentity>,
     /// Whether a question has failed since then.
     pub question_has_failed: Arc<AtomicBool>,
     probe_fails: bool,
@@ -46,16 +46,16 @@ pub(crate) struct QuietState {
 /// Identifies a CLI's installation and settings, so that a change of either is noticed.
 #[derive(Debug, PartialEq)]
 struct CliIdentity {
-    setup: CliSetup,
+    setup: CliSetupFingerprint,
     /// The program's inode and change time. They reveal an update of a CLI that cannot be rolled back.
     program: Option<(u64, i64, i64)>,
 }
 
 impl CliIdentity {
     async fn read(job: &TickJob, keeper: &mut RollbackKeeper) -> Self {
-        let setup = keeper.current_setup().await;
+        let setup = keeper.setup_fingerprint().await;
         let program = match program::metadata(&job.argv, job.working_dir()).await {
-            Some(file) if !keeper.cli.rewrites_program() => Some((file.ino(), file.ctime(), file.ctime_nsec())),
+            Some(file) if !keeper.cli.cli_rewrites_own_program() => Some((file.ino(), file.ctime(), file.ctime_nsec())),
             _ => None,
         };
         Self { setup, program }
@@ -91,12 +91,12 @@ impl QuietState {
     /// Records the CLI with which a tick of the wrapper's own persona begins.
     pub async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) {
         let cli = Some(CliIdentity::read(job, keeper).await);
-        if self.tested != cli {
+        if self.tested_cli != cli {
             self.version = None;
             self.probed_files = None;
         }
 
-        self.tested = cli;
+        self.tested_cli = cli;
         self.demand_tick(&job.persona);
         self.question_has_failed.store(false, Ordering::Relaxed);
     }
@@ -108,7 +108,7 @@ impl QuietState {
 
     /// Once per [`RECHECK_INTERVAL`], forgets the CLI's answers, because they can change while its files stay the same.
     /// Returns whether it did.
-    pub fn expire_answers(&mut self, now: Timestamp) -> bool {
+    pub fn expire_cli_answers(&mut self, now: Timestamp) -> bool {
         let has_expired = now.saturating_since(self.rechecked_at) >= RECHECK_INTERVAL;
         if has_expired {
             self.rechecked_at = now;
@@ -119,11 +119,12 @@ impl QuietState {
 
     /// Whether the CLI, its settings or its probe's answer have changed. `None` if the job is stopped first.
     pub async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
-        if self.tested != Some(CliIdentity::read(job, keeper).await) {
+        if self.tested_cli != Some(CliIdentity::read(job, keeper).await) {
             return Some(true);
         }
 
-        let Some(argv) = job.probe.as_deref() else { return Some(false) };
+        let Some(argv) = job.version_probe.as_deref() else { return Some(false) };
+        // If the probe only starts the CLI, unchanged files mean an unchanged answer, so the probe can be skipped.
         let files = match argv {
             [program, flags @ ..] if flags == ["--version"] || job.argv.first() == Some(program) => {
                 cli_files::stamp(program, job.working_dir()).await
@@ -134,7 +135,7 @@ impl QuietState {
             return Some(false);
         }
 
-        let probed = probe::run_unlogged(&job.runner(), argv, job.limit).await?;
+        let probed = probe::run_unlogged(&job.runner(), argv, job.time_limit).await?;
         let fails = probed.result != VersionProbeResult::Starts;
         let version = if fails { None } else { find_version(&probed.output) };
         let has_changed = fails != self.probe_fails || (self.version.is_some() && version != self.version);
@@ -160,7 +161,7 @@ mod tests {
             if minute == 100 {
                 quiet.postpone_recheck(now);
             }
-            checks.extend(quiet.expire_answers(now).then_some(minute));
+            checks.extend(quiet.expire_cli_answers(now).then_some(minute));
         }
         assert_eq!(checks, [60, 160, 220, 280]);
     }
@@ -171,7 +172,7 @@ mod tests {
         let mut quiet = QuietState { probed_files: files, ..QuietState::default() };
 
         let is_probed = [59, 60].map(|minute| {
-            quiet.expire_answers(Timestamp::ZERO + Duration::from_mins(minute));
+            quiet.expire_cli_answers(Timestamp::ZERO + Duration::from_mins(minute));
             quiet.probed_files.is_some()
         });
         assert_eq!(is_probed, [true, false]);

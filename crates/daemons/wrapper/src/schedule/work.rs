@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_harness::ProcessEnd;
-use zeta_bft_harness::daily::{DayCount, UsageCounts, today};
+use zeta_bft_harness::daily::{DayCount, UsageCounts, today_utc};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -25,7 +25,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a persona counts as stalled, the wait between its ticks doubles after each tick, at most this many times.
 const MAX_DOUBLINGS: u32 = 4;
 /// A persona is reported as repeating itself once this many ticks in a row give the same answer.
-const SAME_ANSWERS: u32 = 3;
+const MIN_REPEATED_ANSWERS: u32 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -75,13 +75,13 @@ pub(crate) struct WorkTracker {
 impl WorkTracker {
     pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId, allowance: Arc<DailyAllowance>) -> Self {
         let WorkSettings { when, progress, limits, .. } = &settings;
-        let is_used = when.is_some() || progress.is_some() || limits.is_set();
+        let is_used = when.is_some() || progress.is_some() || limits.has_any_limit();
         let file = is_used.then(|| counts_file::path(paths, persona));
         let state: WorkCounts = match &file {
             Some(file) => counts_file::read_or_default(file),
             None => WorkCounts::default(),
         };
-        allowance.set_ticks(DayCount { day: state.day, used: state.used });
+        allowance.set_tick_count(DayCount { day: state.day, used: state.used });
 
         let saved = state.clone();
         let answer = RepeatedAnswer::default();
@@ -103,11 +103,11 @@ impl WorkTracker {
         }
     }
 
-    /// Returns whether this tick should run the model, and if so counts it towards the daily limit. `None` if the
-    /// wrapper is stopped first.
+    /// Returns whether this tick should run the model: no daily limit is reached, and there is work. If so, counts it
+    /// towards the daily limit. `None` if the wrapper is stopped first.
     pub async fn admit_tick(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
         self.is_quiet = false;
-        let today = today();
+        let today = today_utc();
         if self.state.day != today {
             self.state.day = today;
             self.state.used = UsageCounts::default();
@@ -130,6 +130,7 @@ impl WorkTracker {
         self.idle = idle;
 
         let needs_sample = if idle.is_some() { self.stall().is_some() } else { self.state.progress.is_none() };
+        // A skipped tick may find that a stall has ended. The first run needs a sample to compare with.
         if needs_sample {
             self.measure_progress(runner, 0).await?;
         }
@@ -142,13 +143,16 @@ impl WorkTracker {
         Some(runs_model)
     }
 
+    /// What the persona's ticks and questions together have used today.
     fn used_today(&self) -> UsageCounts {
-        DayCount { day: self.state.day, used: self.state.used }.used_on(today()).plus(self.allowance.questions_today())
+        DayCount { day: self.state.day, used: self.state.used }
+            .used_on(today_utc())
+            .plus(self.allowance.questions_today())
     }
 
     /// What is left of today's cost limit, in millionths of a dollar. `None` without one, as with guard posts.
-    pub fn cost_left(&self) -> Option<u64> {
-        self.used_today().cost_left(self.settings.limits, 1)
+    pub fn cost_left_micros(&self) -> Option<u64> {
+        self.used_today().cost_left_micros(self.settings.limits, 1)
     }
 
     /// Records a tick that `quiet_interval` skips. If the persona is stalled or its `progress` command has failed, that
@@ -178,7 +182,7 @@ impl WorkTracker {
             ProcessEnd::Exited(0 | 1) => None,
             _ => Some(describe_check_failure("when", &run, "every tick runs the model")),
         };
-        set_error(&mut self.when_error, error, runner.persona);
+        set_check_error(&mut self.when_error, error, runner.persona);
         Some(has_work)
     }
 
@@ -217,14 +221,14 @@ impl WorkTracker {
         self.save().await;
     }
 
-    /// Runs the persona's `progress` command to detect a stall: unchanged output means no progress. `ticks` is the
+    /// Runs the persona's `progress` command to detect a stall: unchanged output means no progress. `good_ticks` is the
     /// number of successful ticks since the last run.
-    async fn measure_progress(&mut self, runner: &CommandRunner<'_>, ticks: u32) -> Option<()> {
+    async fn measure_progress(&mut self, runner: &CommandRunner<'_>, good_ticks: u32) -> Option<()> {
         let Some(progress) = &self.settings.progress else { return Some(()) };
         let run = runner.run_check(&progress.command, CHECK_TIMEOUT).await?;
         if run.ended != ProcessEnd::Exited(0) {
             let error = describe_check_failure("progress", &run, "a stall is not noticed");
-            set_error(&mut self.progress_error, Some(error), runner.persona);
+            set_check_error(&mut self.progress_error, Some(error), runner.persona);
             return Some(());
         }
 
@@ -234,7 +238,7 @@ impl WorkTracker {
         let digest = Some(Digest::of(output.as_bytes()).to_string());
         let state = &mut self.state;
         if digest == state.progress {
-            state.ticks_without_progress = state.ticks_without_progress.saturating_add(ticks);
+            state.ticks_without_progress = state.ticks_without_progress.saturating_add(good_ticks);
         } else {
             state.progress = digest;
             state.progress_at_ms = clock::unix_ms();
@@ -250,13 +254,13 @@ impl WorkTracker {
     }
 
     /// How far the count of ticks without progress exceeds `stalled_after`. `None` if the persona is not stalled.
-    fn ticks_stalled(&self) -> Option<u32> {
+    fn ticks_past_stall_threshold(&self) -> Option<u32> {
         self.state.ticks_without_progress.checked_sub(self.settings.progress.as_ref()?.stalled_after)
     }
 
     /// For how long the persona has made no progress, if it counts as stalled.
     pub fn stall(&self) -> Option<Stall> {
-        let is_stalled = self.ticks_stalled().is_some();
+        let is_stalled = self.ticks_past_stall_threshold().is_some();
         is_stalled.then_some(Stall { ticks: self.state.ticks_without_progress, since_ms: self.state.progress_at_ms })
     }
 
@@ -264,7 +268,7 @@ impl WorkTracker {
     /// that its ticks succeed but make no progress.
     pub fn wait_factor(&self) -> u32 {
         let has_run_successfully = !self.state.last_tick_failed && self.idle.is_none() && !self.is_quiet;
-        match self.ticks_stalled() {
+        match self.ticks_past_stall_threshold() {
             Some(ticks) if has_run_successfully => 1 << ticks.saturating_add(1).min(MAX_DOUBLINGS),
             _ => 1,
         }
@@ -282,11 +286,11 @@ impl WorkTracker {
 
     /// The part of `notes.json` that is about work, limits and stalls.
     pub fn notes(&self) -> WrapperNotes {
-        let is_repeating = self.answer.ticks >= SAME_ANSWERS && self.settings.progress.is_none();
+        let is_repeating = self.answer.ticks >= MIN_REPEATED_ANSWERS && self.settings.progress.is_none();
         WrapperNotes {
             stall: self.stall(),
             idle: self.idle,
-            is_at_cost_limit: self.cost_left() == Some(0),
+            is_at_cost_limit: self.cost_left_micros() == Some(0),
             spent_limit: self.used_today().reached_spending_limit(self.settings.limits, 1),
             quiet_interval: if self.is_quiet { self.settings.reporting.quiet_interval } else { None },
             quiet_since_ms: if self.is_quiet { self.last_run_ms } else { None },
@@ -298,7 +302,7 @@ impl WorkTracker {
 
     /// Shares the day's counts with the allowance, and writes them to the file if they have changed.
     async fn save(&mut self) {
-        self.allowance.set_ticks(DayCount { day: self.state.day, used: self.state.used });
+        self.allowance.set_tick_count(DayCount { day: self.state.day, used: self.state.used });
 
         if self.state == self.saved {
             return;
@@ -326,7 +330,7 @@ fn describe_check_failure(key: &str, run: &CommandRun, consequence: &str) -> Str
 }
 
 /// Stores `error` in `slot`. Logs it only if `slot` was empty, so that a lasting error is not logged at every tick.
-fn set_error(slot: &mut Option<String>, error: Option<String>, persona: &PersonaId) {
+fn set_check_error(slot: &mut Option<String>, error: Option<String>, persona: &PersonaId) {
     if let Some(error) = &error
         && slot.is_none()
     {

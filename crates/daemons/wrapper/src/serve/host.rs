@@ -30,7 +30,7 @@ use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
-use zeta_bft_posts::memory::workspace::{TickWorkspace, read_text};
+use zeta_bft_posts::memory::workspace::{TickWorkspace, read_tick_file};
 use zeta_bft_posts::memory::{MAX_CHANGES_BYTES, MAX_NOTES};
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_rollback::home::own_home;
@@ -48,9 +48,9 @@ const _: () =
 pub(crate) struct TickHost {
     config: Arc<PostsConfig>,
     /// The job of the wrapper's own persona, from which the others are built.
-    own: TickJob,
+    own_job: TickJob,
     /// The directory that holds one [`TickWorkspace`] per tick, named by the tick's instance id.
-    spool: PathBuf,
+    spool_dir: PathBuf,
     latest: Mutex<Option<LatestTick>>,
 }
 
@@ -83,7 +83,7 @@ impl TickHost {
             own_home().join(".local/state/zeta-bft-ticks").join(member.as_str())
         };
         // Make the path absolute, because ticks may run in another working directory.
-        Self { config, own, spool: std::path::absolute(&spool).unwrap_or(spool), latest: Mutex::new(None) }
+        Self { config, own_job: own, spool_dir: std::path::absolute(&spool).unwrap_or(spool), latest: Mutex::new(None) }
     }
 
     fn lock_latest(&self) -> MutexGuard<'_, Option<LatestTick>> {
@@ -93,33 +93,34 @@ impl TickHost {
     /// The working files of the tick with this instance id. `None` unless the id is 1 to 32 hex digits.
     fn workspace(&self, instance: &str) -> Option<TickWorkspace> {
         let is_id = (1..=32).contains(&instance.len()) && instance.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_id.then(|| TickWorkspace { dir: self.spool.join(instance) })
+        is_id.then(|| TickWorkspace { dir: self.spool_dir.join(instance) })
     }
 }
 
 /// Runs the ticks that this wrapper has accepted from guard posts, until it is stopped or `socket` is removed.
 pub(crate) async fn run(
-    mut parts: TickPipeline,
+    mut pipeline: TickPipeline,
     host: Arc<TickHost>,
     mut accepted: mpsc::Receiver<AcceptedTick>,
     socket: SocketFile,
 ) {
-    parts.write_notes(&host.own.wrapper).await;
+    pipeline.write_notes(&host.own_job.wrapper).await;
     let mut reporter = tokio::task::JoinSet::new();
-    reporter.spawn(unattended::warn_while_no_post_runs(host.own.wrapper.paths.clone(), host.config.plan.count));
+    reporter
+        .spawn(unattended::warn_while_no_post_runs(host.own_job.wrapper.paths.clone(), host.config.plan.post_count));
 
     while socket.is_there() {
         let tick = tokio::select! {
             biased;
-            () = until_stopped(host.own.stopped.clone()) => return,
+            () = until_stopped(host.own_job.stopped.clone()) => return,
             Some(tick) = accepted.recv() => tick,
             () = tokio::time::sleep(SOCKET_CHECK_INTERVAL) => {
                 // Review the disk blocks here too, because a blocked guest may never ask for another tick.
-                parts.review_disk_blocks(&host.own.wrapper).await;
+                pipeline.end_resolved_disk_blocks(&host.own_job.wrapper).await;
                 continue;
             }
         };
-        let (result, pace) = run_accepted_tick(&mut parts, &host, &tick).await.unzip();
+        let (result, pace) = run_accepted_tick(&mut pipeline, &host, &tick).await.unzip();
         if let Some(latest) = host.lock_latest().as_mut() {
             latest.running = false;
             latest.result = result;
@@ -131,7 +132,7 @@ pub(crate) async fn run(
 
 /// Runs an accepted tick, and returns its result for the guard post. Returns `None` if the tick was interrupted.
 async fn run_accepted_tick(
-    parts: &mut TickPipeline,
+    pipeline: &mut TickPipeline,
     host: &TickHost,
     tick: &AcceptedTick,
 ) -> Option<(HostedResult, TickPace)> {
@@ -149,8 +150,8 @@ async fn run_accepted_tick(
     };
     let running = async {
         match prepare_workspace(host, tick, workspace.clone()).await {
-            Ok(()) => parts.run_tick(&mut TickJob { stopped: cancelled, ..job.clone() }).await,
-            Err(error) => Some(parts.fail_without_run(job, workspace_failure_report(&workspace, &error)).await),
+            Ok(()) => pipeline.run_tick(&mut TickJob { stopped: cancelled, ..job.clone() }).await,
+            Err(error) => Some(pipeline.fail_without_run(job, workspace_failure_report(&workspace, &error)).await),
         }
     };
 
@@ -162,37 +163,37 @@ async fn run_accepted_tick(
         Some(CompletedTick::Judged(finished, verdict)) => (finished, verdict),
         Some(CompletedTick::Skipped) => {
             let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
-            return Some((result, TickPace { skipped: true, ..TickPace::default() }));
+            return Some((result, TickPace { was_skipped: true, ..TickPace::default() }));
         }
         None => {
-            parts.progress.end_without_result();
+            pipeline.progress.end_without_result();
             return None;
         }
     };
     if job.role != TickRole::Own {
         let member = &job.wrapper.persona;
-        tracing::info!(%member, %persona, instance, result = verdict.reading.reason.as_str(), "guest tick ended");
+        tracing::info!(%member, %persona, instance, result = verdict.classification.reason.as_str(), "guest tick ended");
     }
 
-    let diagnosis = read_text(&workspace.diagnosis_file()).ok().filter(|text| !text.trim().is_empty());
+    let diagnosis = read_tick_file(&workspace.diagnosis_file()).ok().filter(|text| !text.trim().is_empty());
     let diagnosis = own_secrets::mask(diagnosis.as_deref().unwrap_or(finished.run.capture.answer()), &job.env);
     let used = UsageCounts::from_run(finished.report.usage, finished.charge_micros);
     let result = HostedResult {
-        fault_class: verdict.reading.fault.map(|class| class.to_string()).unwrap_or_default(),
-        reason: verdict.reading.reason.to_string(),
-        resume_at: verdict.reading.resume_at,
+        fault_class: verdict.classification.fault.map(|class| class.to_string()).unwrap_or_default(),
+        reason: verdict.classification.reason.to_string(),
+        resume_at: verdict.classification.resume_at,
         error_line: verdict.error_line,
         cost_micros: used.cost_micros,
         tokens: used.tokens,
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
-    let slow_down = if job.role == TickRole::Own { parts.schedule.work.wait_factor() } else { 1 };
-    Some((result, TickPace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
+    let slow_down = if job.role == TickRole::Own { pipeline.schedule.work.wait_factor() } else { 1 };
+    Some((result, TickPace { was_skipped: false, slow_down_factor: slow_down, confirm_in: verdict.next_tick_in }))
 }
 
 /// Removes the workspaces of earlier ticks, and creates this tick's, with its memory and brief.
 async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: TickWorkspace) -> io::Result<()> {
-    let spool = host.spool.clone();
+    let spool = host.spool_dir.clone();
     let request = tick.request.clone();
     let brief = format!("{}\n{}", tick.introduction, request.brief);
 
@@ -203,11 +204,11 @@ async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: Tick
     prepared.await?
 }
 
-/// Removes the directories of earlier ticks, except those in `keep`.
-fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
+/// Removes the directories of earlier ticks, except those in `kept_instances`.
+fn clear_spool(spool: &Path, kept_instances: &[String]) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(spool)?;
     for entry in std::fs::read_dir(spool)?.flatten() {
-        if keep.iter().any(|instance| entry.file_name() == instance.as_str()) {
+        if kept_instances.iter().any(|instance| entry.file_name() == instance.as_str()) {
             continue;
         }
         if let Err(error) = std::fs::remove_dir_all(entry.path()).or_else(|_| std::fs::remove_file(entry.path())) {

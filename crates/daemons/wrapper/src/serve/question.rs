@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
-use zeta_bft_core::protocol::runbook::question::{self as runbook, ANSWER_LIMIT};
+use zeta_bft_core::protocol::runbook::question::{self as runbook, MODEL_ANSWER_TIMEOUT};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::request as diagnosis;
 use zeta_bft_harness::question::{CliQuestion, RunbookChoice};
@@ -36,7 +36,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// How long the model may take to choose a runbook. This is less than the warden waits, so that the warden learns of a
 /// timeout before it gives up, and can mention it when it pages the operator.
-const RUNBOOK_LIMIT: Duration = ANSWER_LIMIT.saturating_sub(Duration::from_secs(20));
+const RUNBOOK_ANSWER_TIMEOUT: Duration = MODEL_ANSWER_TIMEOUT.saturating_sub(Duration::from_secs(20));
 
 pub(crate) struct QuestionHandler {
     asker: Arc<ModelAsker>,
@@ -80,6 +80,8 @@ impl ModelAsker {
         AskedQuestion { outcome, _task: JoinSet::from_iter([task]) }
     }
 
+    /// Asks the persona's model unless a daily limit is reached, and counts the usage. A failure also sets
+    /// `has_failed`.
     async fn ask(&self, question: &CliQuestion, limit: Duration) -> Outcome {
         let model = match ModelClient::for_persona(&self.wrapper) {
             Ok(model) => model,
@@ -151,48 +153,56 @@ impl QuestionHandler {
 
     /// Starts the question unless it was asked before, and returns its outcome once there is one.
     fn start_or_poll(&self, key: QuestionKey, question: CliQuestion, limit: Duration) -> Option<Outcome> {
-        let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let asked = all.entry(key).or_insert_with(|| Arc::clone(&self.asker).spawn_question(question, limit));
+        let mut questions = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let asked = questions.entry(key).or_insert_with(|| Arc::clone(&self.asker).spawn_question(question, limit));
         asked.outcome.borrow().clone()
     }
 
     /// Forgets obsolete questions. Any that is still running is killed.
-    fn forget(&self, is_obsolete: impl Fn(&QuestionKey) -> bool) {
-        let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|key, _| !is_obsolete(key));
+    fn forget_questions(&self, is_obsolete: impl Fn(&QuestionKey) -> bool) {
+        let mut questions = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        questions.retain(|key, _| !is_obsolete(key));
     }
 }
 
 #[tonic::async_trait]
 impl QuestionService for QuestionHandler {
+    /// Starts or polls a runbook question that the warden has published, and drops any older one about its subject. The
+    /// response has no answer while the model is still running.
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
         self.check_call(server::calling_process(&request)?, request.get_ref().evidence()).await?;
         let AskRequest { question: digest, evidence } = request.into_inner();
         let call = self.find_published_question(&digest).await.ok_or_else(unknown_question_status)?;
 
         let key = QuestionKey::Runbook { subject: call.subject.clone(), digest };
-        self.forget(|old| {
+        self.forget_questions(|old| {
             *old != key && matches!(old, QuestionKey::Runbook { subject, .. } if *subject == call.subject)
         });
 
-        let outcome =
-            self.start_or_poll(key, CliQuestion::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
+        let outcome = self.start_or_poll(
+            key,
+            CliQuestion::Runbook { call: Box::new(call.clone()), evidence },
+            RUNBOOK_ANSWER_TIMEOUT,
+        );
         Ok(Response::new(AskResponse { answer: outcome.map(|outcome| runbook_answer(outcome, &call)) }))
     }
 
+    /// Starts or polls a diagnosis that the warden has requested from this persona, and drops those of closed requests.
+    /// The response has no outcome while the model is still running.
     async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<DiagnoseResponse>, Status> {
         self.check_call(server::calling_process(&request)?, &request.get_ref().evidence).await?;
         let DiagnoseRequest { request: id, evidence } = request.into_inner();
 
         let paths = self.asker.wrapper.paths.clone();
         let persona = self.asker.wrapper.persona.to_string();
-        let open = tokio::task::spawn_blocking(move || diagnosis::read(&paths)).await.unwrap_or_default();
-        let open_ids: BTreeSet<_> = open.iter().map(|request| request.id).collect();
-        let request =
-            open.into_iter().find(|request| request.id == id && request.may_ask && request.asked.contains(&persona));
+        let open_requests = tokio::task::spawn_blocking(move || diagnosis::read(&paths)).await.unwrap_or_default();
+        let open_ids: BTreeSet<_> = open_requests.iter().map(|request| request.id).collect();
+        let request = open_requests
+            .into_iter()
+            .find(|request| request.id == id && request.may_ask && request.asked.contains(&persona));
         let diagnosis::DiagnosisRequest { subject, time_limit, .. } = request.ok_or_else(unknown_question_status)?;
 
-        self.forget(|old| matches!(old, QuestionKey::Diagnosis { request } if !open_ids.contains(request)));
+        self.forget_questions(|old| matches!(old, QuestionKey::Diagnosis { request } if !open_ids.contains(request)));
 
         let outcome = self.start_or_poll(
             QuestionKey::Diagnosis { request: id },
@@ -207,9 +217,10 @@ fn unknown_question_status() -> Status {
     Status::not_found("the warden asks no such question")
 }
 
-fn runbook_answer(outcome: Outcome, call: &runbook::ModelQuestion) -> Answer {
+/// Parses the model's choice of a runbook. After any failure, the answer has no runbook and says why.
+fn runbook_answer(outcome: Outcome, question: &runbook::ModelQuestion) -> Answer {
     let choice = match outcome {
-        Outcome::Answer(text) => RunbookChoice::parse(&text, call),
+        Outcome::Answer(text) => RunbookChoice::parse(&text, question),
         Outcome::Failure(why) => Err(why),
         Outcome::OverLimit(_) => Err("not asked: its daily limit is reached".to_owned()),
     };

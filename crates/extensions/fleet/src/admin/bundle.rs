@@ -28,7 +28,7 @@ pub(crate) const ETCD_ENV: &str = "etcd.env";
 pub(super) const DATA_SUBDIRECTORY: &str = "ZETA_BFT_DATA_SUBDIRECTORY";
 
 /// The directory of `node`'s bundle inside the fleet directory.
-pub(crate) fn node_directory(directory: &Path, node: &str) -> PathBuf {
+pub(crate) fn bundle_directory(directory: &Path, node: &str) -> PathBuf {
     directory.join("nodes").join(node)
 }
 
@@ -50,9 +50,9 @@ pub(super) fn read_enrolment(
 ) -> Result<Enrolment, SetupError> {
     let mut enrolment = Enrolment::default();
     for (node, group) in &plan.nodes {
-        let file = node_directory(directory, node).join(STATUS_KEY);
+        let file = bundle_directory(directory, node).join(STATUS_KEY);
         if file.exists() {
-            let enrolled = EnrolledNode { key: keys::load(&file)?.public(), server: *group == SlotGroup::Server };
+            let enrolled = EnrolledNode { key: keys::load(&file)?.public(), is_server: *group == SlotGroup::Server };
             enrolment.0.insert(node.clone(), enrolled);
         } else if leaving != Some(node) {
             let problem = format!("it is missing; restore it, or run `zeta-bft fleet init` and join {node} again");
@@ -64,10 +64,10 @@ pub(super) fn read_enrolment(
 
 /// Writes the `authority` directory, and for each node the bundle of files that it needs to join the fleet. Existing
 /// keys are kept, certificates are renewed, and the node list gets a new serial number.
-pub fn write_all(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, SetupError> {
+pub fn write_fleet_directory(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, SetupError> {
     let authority = open_authority(directory, plan)?;
     for node in plan.nodes.keys() {
-        let bundle = node_directory(directory, node);
+        let bundle = bundle_directory(directory, node);
         make_directory(&bundle, 0o700)?;
         let file = bundle.join(STATUS_KEY);
         if !file.exists() {
@@ -90,7 +90,7 @@ pub fn write_all(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, Se
         serial: plan.serial,
         nodes: enrolment.to_string(),
         removed: plan.removed.clone(),
-        endpoints: plan.endpoints().iter().map(ToString::to_string).collect(),
+        endpoints: plan.client_urls().iter().map(ToString::to_string).collect(),
         removed_endpoints: plan.removed_hosts.iter().map(|host| plan.client_url(host).to_string()).collect(),
     };
     write_if_changed(&plan::authority_directory(directory).join(SIGNED_LIST), &authority.sign_list(&list)?, 0o600)?;
@@ -99,7 +99,7 @@ pub fn write_all(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, Se
     let config = format!("# Written by `zeta-bft fleet init`.\n[fleet]\nendpoints = [{}]\n", endpoints.join(", "));
     let nodes = list.to_enrolment_file();
     for node in plan.nodes.keys() {
-        let bundle = node_directory(directory, node);
+        let bundle = bundle_directory(directory, node);
         let put = |name: &str, text: &str| write_if_changed(&bundle.join(name), text, 0o600);
         authority.issue(&bundle.join("client"), &etcd_user_name(node), Vec::new())?;
         put(OWNER_FILE, &format!("{}/{node}\n", plan.cluster))?;
@@ -162,9 +162,10 @@ pub(crate) fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> 
     let lacks_owner_file = bundle.join(OWNER_FILE).try_exists().is_ok_and(|exists| !exists);
     if lacks_owner_file || bundle.is_file() {
         let node = owner.rsplit('/').next().unwrap_or(owner);
-        let inside =
-            [node_directory(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER_FILE).exists());
-        return Err(file_error(bundle)(match inside {
+        // The operator may have named the fleet directory or its `nodes` directory instead of the bundle in it.
+        let nested_bundle =
+            [bundle_directory(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER_FILE).exists());
+        return Err(file_error(bundle)(match nested_bundle {
             Some(inside) => format!("this is not a node's bundle; run `zeta-bft fleet join {}`", inside.display()),
             None => {
                 format!("no fleet bundle here; name a copy of DIR/nodes/{node}, which `zeta-bft fleet init DIR` writes")
@@ -180,10 +181,10 @@ pub(crate) fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> 
     Ok(())
 }
 
-/// Installs this node's fleet bundle: its keys, certificates and configuration. `units` is the directory for etcd's
+/// Installs this node's fleet bundle: its keys, certificates and configuration. `unit_dir` is the directory for etcd's
 /// unit file. Pass `None` on NixOS, which installs the configuration and the unit itself.
-pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Result<(), SetupError> {
-    let public = paths.public_dir();
+pub fn install(bundle: &Path, paths: &FleetPaths, unit_dir: Option<&Path>) -> Result<(), SetupError> {
+    let public = paths.public_config_dir();
     let secrets = paths.secrets_dir();
     let member_secrets = paths.0.keys().join("fleet-etcd");
 
@@ -197,13 +198,13 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
     if bundle.join(ETCD_ENV).exists() {
         files.push(("member.key", member_secrets, 0o600));
         files.extend([MEMBER_CERTIFICATE, ETCD_ENV].map(|name| (name, public.clone(), 0o644)));
-        if let Some(units) = units {
-            files.push((ETCD_UNIT, units.to_owned(), 0o644));
+        if let Some(unit_dir) = unit_dir {
+            files.push((ETCD_UNIT, unit_dir.to_owned(), 0o644));
         }
     }
 
     // Install the configuration last, because that file turns the fleet layer on.
-    if units.is_some() {
+    if unit_dir.is_some() {
         files.push((CONFIG_FILE, paths.0.conf_d(), 0o644));
     }
 

@@ -52,8 +52,8 @@ pub struct AppliedChange {
     pub enrolment: Enrolment,
     pub store: FleetStore,
     /// The repair slots of the departed node that were freed.
-    pub unlocked: Vec<HeldSlot>,
-    pub still_held: Vec<HeldSlot>,
+    pub freed_slots: Vec<HeldSlot>,
+    pub still_held_slots: Vec<HeldSlot>,
 }
 
 /// Applies `change` to the running fleet. With `unlock`, also frees any repair slot held by the node being removed. The
@@ -62,17 +62,17 @@ pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Resu
     let _lock = super::lock_directory(directory)?;
     let before = FleetPlan::read(directory)?;
     let mut steps = before.steps_for(change).map_err(SetupError::Invalid)?;
-    let enrolment = bundle::read_enrolment(directory, &before, steps.departs.as_deref())?;
+    let enrolment = bundle::read_enrolment(directory, &before, steps.departing_node.as_deref())?;
     bundle::open_authority(directory, &before)?;
 
     let mut store = before.admin_store(directory);
     // Wait until etcd answers. If its leader has just failed, the other members must first elect a new one.
     let deadline = clock::deadline(ELECTION_LIMIT);
-    while store.probe(PROBE_LIMIT).await.0.up_count() == 0 && !clock::is_past(deadline) {
+    while store.probe_members(PROBE_LIMIT).await.0.up_count() == 0 && !clock::is_past(deadline) {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 
-    let (health, listed) = store.probe(PROBE_LIMIT).await;
+    let (health, listed) = store.probe_members(PROBE_LIMIT).await;
     if let Some(alarm) = health.active_alarms().first() {
         return Err(refused(alarm.describe(), members::ALARM_ADVICE.as_str()));
     }
@@ -81,42 +81,44 @@ pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Resu
     if server_names(&steps.plan).count() > server_names(&before).count() {
         check_server_versions(&mut store, &before).await?;
     }
-    let abandoned = match &steps.departs {
+    let abandoned_slots = match &steps.departing_node {
         Some(node) => check_departure(&mut store, &before, &enrolment, node, unlock).await?,
         None => Vec::new(),
     };
 
+    // From here on, talk only to the etcd members that stay.
     let mut staying = before.clone();
-    staying.members.retain(|_, host| Some(&*host) != steps.removes_host.as_ref());
+    staying.members.retain(|_, host| Some(&*host) != steps.removed_member_host.as_ref());
     let mut store = staying.admin_store(directory);
-    if let Some(host) = &steps.removes_host {
+    if let Some(host) = &steps.removed_member_host {
         with_retries(async || store.remove_member(&before.peer_url(host)).await).await?;
     }
-    if let Some(name) = &steps.adds_member {
+    if let Some(name) = &steps.added_member {
         let peer_url = before.peer_url(&steps.plan.members[name]);
         let id = with_retries(async || store.add_member(&peer_url).await).await?;
         steps.plan.added.insert(name.clone(), format!("{id:x}"));
     }
 
-    if let Some(node) = &steps.departs {
+    if let Some(node) = &steps.departing_node {
         // Delete the departing node's signing key, so that a later node of the same name gets a new one. Otherwise the
         // old machine could still sign statuses or release repair slots under that name.
-        let key = bundle::node_directory(directory, node).join(STATUS_KEY);
+        let key = bundle::bundle_directory(directory, node).join(STATUS_KEY);
         files::remove(&key).map_err(file_error(&key))?;
     }
-    let enrolment = bundle::write_all(directory, &mut steps.plan)?;
-    let publication = Publication::read(directory, &steps.plan)?;
+    let enrolment = bundle::write_fleet_directory(directory, &mut steps.plan)?;
+    let publication = NodeListPublication::read(directory, &steps.plan)?;
     with_retries(async || publication.publish(&steps.plan, &mut store).await).await?;
 
     let mut unlocked = Vec::new();
     let mut still_held = Vec::new();
-    if let Some(node) = &steps.departs {
+    if let Some(node) = &steps.departing_node {
         with_retries(async || store.delete_status(node).await).await?;
         for held in with_retries(async || slots_held_by(&mut store, node).await).await? {
             let by = "the fleet's administrator".to_owned();
             let reason = format!("{node} was retired");
-            let record = held.claim().map(|claim| UnlockRecord { claim, by, reason, at_ms: clock::unix_ms() });
-            let freed = abandoned.contains(&held) && store.release_slot(&held, record.as_ref()).await.unwrap_or(false);
+            let record = held.parse_claim().map(|claim| UnlockRecord { claim, by, reason, at_ms: clock::unix_ms() });
+            let freed =
+                abandoned_slots.contains(&held) && store.release_slot(&held, record.as_ref()).await.unwrap_or(false);
             if freed {
                 unlocked.push(held);
             } else {
@@ -124,7 +126,7 @@ pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Resu
             }
         }
     }
-    Ok(AppliedChange { steps, enrolment, store, unlocked, still_held })
+    Ok(AppliedChange { steps, enrolment, store, freed_slots: unlocked, still_held_slots: still_held })
 }
 
 /// Updates the access rights, node list and certificates in etcd to match `directory`, which `zeta-bft fleet init`
@@ -132,24 +134,24 @@ pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Resu
 pub async fn authorize(directory: &Path, plan: &FleetPlan) -> Result<Vec<String>, ChangeError> {
     let mut store = plan.admin_store(directory);
     check_directory_is_current(directory, plan, &mut store).await?;
-    Ok(Publication::read(directory, plan)?.publish(plan, &mut store).await?)
+    Ok(NodeListPublication::read(directory, plan)?.publish(plan, &mut store).await?)
 }
 
 /// The signed node list and the nodes' certificates, as read from the fleet directory to be published in etcd.
-struct Publication {
+struct NodeListPublication {
     /// The signed node list. `None` if an older zeta-bft version wrote the fleet directory.
     list: Option<String>,
     certificates: Vec<(String, String)>,
 }
 
-impl Publication {
+impl NodeListPublication {
     fn read(directory: &Path, plan: &FleetPlan) -> Result<Self, SetupError> {
         let file = plan::authority_directory(directory).join(SIGNED_LIST);
         let list = if plan.serial > 0 { Some(read_file(&file)?) } else { None };
 
         let mut certificates = Vec::new();
         for node in plan.nodes.keys() {
-            if let Ok(certificate) = read_file(&bundle::node_directory(directory, node).join(CLIENT_CERTIFICATE)) {
+            if let Ok(certificate) = read_file(&bundle::bundle_directory(directory, node).join(CLIENT_CERTIFICATE)) {
                 certificates.push((node.clone(), certificate));
             }
         }
@@ -174,7 +176,8 @@ async fn check_directory_is_current(
     store: &mut FleetStore,
 ) -> Result<(), ChangeError> {
     let anchor = TrustAnchor::read(&plan::authority_directory(directory).join(CA_CERTIFICATE), &plan.cluster);
-    let published = store.read_node_list().await?.zip(anchor).and_then(|(value, anchor)| anchor.verify_list(&value));
+    let signed_list = store.read_node_list().await?;
+    let published = signed_list.zip(anchor).and_then(|(value, anchor)| anchor.verify_list(&value));
     if published.is_none_or(|list| list.serial <= plan.serial) {
         return Ok(());
     }
@@ -195,9 +198,9 @@ fn check_member_change(
     health: &EtcdHealth,
     listed: &[Member],
 ) -> Result<(), ChangeError> {
-    let added = steps.adds_member.as_ref().map(|name| &steps.plan.members[name]);
-    let changing: Vec<&String> = steps.removes_host.iter().chain(added).collect();
-    if changing.is_empty() {
+    let added_host = steps.added_member.as_ref().map(|name| &steps.plan.members[name]);
+    let changing_hosts: Vec<&String> = steps.removed_member_host.iter().chain(added_host).collect();
+    if changing_hosts.is_empty() {
         return Ok(());
     }
     if listed.is_empty() {
@@ -205,7 +208,7 @@ fn check_member_change(
     }
 
     let is_up = |host: &String| health.is_up(&before.client_url(host).to_string());
-    if let Some(host) = added.filter(|host| is_up(host)) {
+    if let Some(host) = added_host.filter(|host| is_up(host)) {
         return Err(refused(
             format!("the etcd member at {host} is healthy"),
             "`zeta-bft fleet` shows which one is down",
@@ -213,9 +216,11 @@ fn check_member_change(
     }
 
     let is_at = |member: &Member, host: &String| member.has_peer_url(&before.peer_url(host));
-    let staying: Vec<_> = listed.iter().filter(|member| !changing.iter().any(|host| is_at(member, host))).collect();
-    let up = staying.iter().filter(|member| before.members.values().any(|host| is_at(member, host) && is_up(host)));
-    members::check_change(staying.len(), up.count(), added.is_some())
+    let is_changing = |member: &Member| changing_hosts.iter().any(|host| is_at(member, host));
+    let is_member_up = |member: &Member| before.members.values().any(|host| is_at(member, host) && is_up(host));
+    let staying: Vec<_> = listed.iter().filter(|member| !is_changing(member)).collect();
+    let staying_up = staying.iter().filter(|member| is_member_up(member)).count();
+    members::check_quorum_after_change(staying.len(), staying_up, added_host.is_some())
         .map_err(|refusal| refused(refusal, "`zeta-bft fleet` shows each member's health"))
 }
 
@@ -227,6 +232,7 @@ fn server_names(plan: &FleetPlan) -> impl Iterator<Item = &String> {
 /// server, and might restart its own k3s while the new server is down.
 async fn check_server_versions(store: &mut FleetStore, plan: &FleetPlan) -> Result<(), ChangeError> {
     let mut older = Vec::new();
+    // The status of an older version does not say which node list it has applied.
     let visit = |node: &str, value: &[u8]| {
         if plan.nodes.get(node) == Some(&SlotGroup::Server)
             && FleetNodeStatus::parse_applied_unverified(value).is_none()
@@ -283,7 +289,7 @@ async fn check_departure(
 
 async fn slots_held_by(store: &mut FleetStore, node: &str) -> Result<Vec<HeldSlot>, EtcdError> {
     let mut slots = store.publish_and_read(node, None).await?.slots;
-    slots.retain(|held| held.claim().is_some_and(|claim| claim.node == node));
+    slots.retain(|held| held.parse_claim().is_some_and(|claim| claim.node == node));
     Ok(slots)
 }
 

@@ -6,7 +6,7 @@ use super::{SetupError, file_error, read_file};
 use crate::etcd::store::FleetStore;
 use crate::etcd::{EtcdClient, EtcdCredential, PROBE_LIMIT};
 use crate::identity::{CA_CERTIFICATE, CLIENT_CERTIFICATE, CLIENT_KEY};
-use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
+use crate::members::{EtcdHealth, RESTRICTED_ADVICE, RESTRICTED_WARNING};
 use crate::paths::FleetPaths;
 use crate::settings::EtcdEndpoint;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum JoinObstacle {
     #[error("this bundle is outdated: its etcd member has been retired or replaced")]
-    Outdated,
+    OutdatedBundle,
     #[error("etcd knows this member, but its data is not on this machine, so it cannot start")]
     DataLost,
 }
@@ -26,7 +26,7 @@ pub(crate) struct BundledMember {
     peer_url: EtcdEndpoint,
     /// The suffix of etcd's data directory: `/ID` for a member that was added to a running etcd, otherwise empty.
     subdirectory: String,
-    data: PathBuf,
+    data_dir: PathBuf,
     /// Whether this bundle (the node's set-up files from `fleet init`) is outdated. That is so if it describes an
     /// original etcd member, but the node is already set up as a member that was added later.
     is_superseded: bool,
@@ -62,54 +62,56 @@ impl BundledMember {
         let [ca, certificate, key] = [CA_CERTIFICATE, CLIENT_CERTIFICATE, CLIENT_KEY].map(|name| bundle.join(name));
 
         let subdirectory = env_value(&environment, DATA_SUBDIRECTORY).to_owned();
-        let installed = |name| read_file(&paths.public_dir().join(name)).unwrap_or_default();
+        let installed = |name| read_file(&paths.public_config_dir().join(name)).unwrap_or_default();
         let is_superseded = subdirectory.is_empty()
             && !env_value(&installed(ETCD_ENV), DATA_SUBDIRECTORY).is_empty()
             && installed(CA_CERTIFICATE) == read_file(&ca)?;
 
         let data = paths.etcd_data_dir().join(subdirectory.trim_start_matches('/'));
         let store = FleetStore::new(EtcdClient::new(endpoints, EtcdCredential { ca, certificate, key }), cluster);
-        Ok(Some(Self { client_url, peer_url, subdirectory, data, is_superseded, store }))
+        Ok(Some(Self { client_url, peer_url, subdirectory, data_dir: data, is_superseded, store }))
     }
 
     /// Whether the etcd member has data, judged by its write-ahead log. The database file is not checked, because a
     /// failed start also creates it.
     pub(crate) fn has_data(&self) -> bool {
-        self.data.join("member/wal").exists()
+        self.data_dir.join("member/wal").exists()
     }
 
     /// Asks the other etcd members whether anything stops this member from joining. Returns `None` if nothing does, or
     /// if they have no quorum to answer, as during the first setup.
     pub(crate) async fn find_obstacle(&mut self) -> Option<JoinObstacle> {
         if self.is_superseded {
-            return Some(JoinObstacle::Outdated);
+            return Some(JoinObstacle::OutdatedBundle);
         }
 
-        let (health, listed) = self.store.probe(PROBE_LIMIT).await;
+        let (health, listed) = self.store.probe_members(PROBE_LIMIT).await;
         if health.is_restricted {
-            complain!("warning: {RESTRICTED}. This bundle is not checked against them. {RESTRICTED_ADVICE}");
+            complain!("warning: {RESTRICTED_WARNING}. This bundle is not checked against them. {RESTRICTED_ADVICE}");
         }
         if listed.is_empty() {
             return None;
         }
 
-        let Some(own) = listed.iter().find(|member| member.has_peer_url(&self.peer_url)) else {
-            return Some(JoinObstacle::Outdated);
+        let Some(listed_member) = listed.iter().find(|member| member.has_peer_url(&self.peer_url)) else {
+            return Some(JoinObstacle::OutdatedBundle);
         };
+        // The bundle of an added member holds that member's ID. The bundle of an original member holds none, and is
+        // outdated if the member now at its address was added later and has yet to start.
         let was_replaced = match self.subdirectory.strip_prefix('/') {
-            Some(id) => id != format!("{:x}", own.id),
-            None => own.awaits_first_start(),
+            Some(id) => id != format!("{:x}", listed_member.id),
+            None => listed_member.awaits_first_start(),
         };
         if was_replaced {
-            return Some(JoinObstacle::Outdated);
+            return Some(JoinObstacle::OutdatedBundle);
         }
 
-        let has_lost_data = own.has_started() && !self.is_up_in(&health) && !self.has_data();
+        let has_lost_data = listed_member.has_started() && !self.is_up_in(&health) && !self.has_data();
         has_lost_data.then_some(JoinObstacle::DataLost)
     }
 
     pub(crate) async fn probe_etcd(&mut self) -> EtcdHealth {
-        self.store.probe(PROBE_LIMIT).await.0
+        self.store.probe_members(PROBE_LIMIT).await.0
     }
 
     pub(crate) fn is_up_in(&self, health: &EtcdHealth) -> bool {

@@ -64,17 +64,17 @@ pub struct ChangeSteps {
     /// The plan after the change.
     pub plan: FleetPlan,
     /// The node that is retired or replaced.
-    pub departs: Option<String>,
+    pub departing_node: Option<String>,
     /// The node that must run `fleet join`.
-    pub joins: Option<String>,
+    pub joining_node: Option<String>,
     /// The address of the etcd member to remove.
-    pub removes_host: Option<String>,
+    pub removed_member_host: Option<String>,
     /// The name of the node whose etcd member is added.
-    pub adds_member: Option<String>,
+    pub added_member: Option<String>,
 }
 
 /// Splits `NAME` or `NAME=ADDRESS`.
-pub fn split_member(text: &str) -> (String, Option<String>) {
+pub fn split_name_and_address(text: &str) -> (String, Option<String>) {
     match text.split_once('=') {
         Some((name, host)) => (name.to_owned(), Some(strip_brackets(host))),
         None => (text.to_owned(), None),
@@ -101,7 +101,8 @@ impl FleetPlan {
         Ok(plan)
     }
 
-    /// The plan in `directory`, or a new one, with `changes` applied. Nothing is written.
+    /// Builds the plan for `fleet init`: the one in `directory`, or a new one, with `changes` applied. Nothing is
+    /// written.
     pub fn for_init(directory: &Path, changes: &InitOptions) -> Result<Self, SetupError> {
         let earlier = if plan_file(directory).exists() { Some(Self::read(directory)?) } else { None };
         Self::from_options(earlier, changes).map_err(SetupError::Invalid)
@@ -111,7 +112,7 @@ impl FleetPlan {
     fn from_options(earlier: Option<Self>, changes: &InitOptions) -> Result<Self, String> {
         let mut members = BTreeMap::new();
         for member in &changes.members {
-            let (name, host) = split_member(member);
+            let (name, host) = split_name_and_address(member);
             if members.insert(name.clone(), host.unwrap_or_else(|| name.clone())).is_some() {
                 return Err(format!("member {name} is named twice"));
             }
@@ -151,19 +152,24 @@ impl FleetPlan {
 
     /// Plans `change` without writing anything. Works also if the change was already made, fully or in part.
     pub(super) fn steps_for(&self, change: &FleetChange) -> Result<ChangeSteps, String> {
-        let mut steps =
-            ChangeSteps { plan: self.clone(), departs: None, joins: None, removes_host: None, adds_member: None };
+        let mut steps = ChangeSteps {
+            plan: self.clone(),
+            departing_node: None,
+            joining_node: None,
+            removed_member_host: None,
+            added_member: None,
+        };
         let plan = &mut steps.plan;
 
         match change {
             FleetChange::Renew => {}
             FleetChange::Add { node, group, host } => {
                 plan.nodes.insert(node.clone(), *group);
-                steps.joins = Some(node.clone());
+                steps.joining_node = Some(node.clone());
                 match (host.as_deref().map(strip_brackets), self.members.get(node)) {
                     (Some(host), None) => {
                         plan.members.insert(node.clone(), host);
-                        steps.adds_member = Some(node.clone());
+                        steps.added_member = Some(node.clone());
                     }
                     (Some(host), Some(known)) if host != *known => {
                         return Err(format!(
@@ -177,13 +183,13 @@ impl FleetPlan {
                 if plan.nodes.remove(node).is_none() && !self.removed.contains(node) {
                     return Err(format!("{node} is not a node of this fleet"));
                 }
-                steps.departs = Some(node.clone());
-                steps.removes_host = plan.members.remove(node);
+                steps.departing_node = Some(node.clone());
+                steps.removed_member_host = plan.members.remove(node);
             }
             // An earlier run of the same command has already replaced the member.
             FleetChange::Replace { node, new, .. } if self.removed.contains(node) && self.added.contains_key(new) => {
-                steps.departs = Some(node.clone());
-                steps.joins = Some(new.clone());
+                steps.departing_node = Some(node.clone());
+                steps.joining_node = Some(new.clone());
             }
             FleetChange::Replace { node, new, host } => {
                 let Some(old_host) = plan.members.remove(node) else {
@@ -196,8 +202,9 @@ impl FleetPlan {
                     None if new == node => old_host.clone(),
                     None => new.clone(),
                 };
-                if new != node || host != old_host {
-                    steps.departs = Some(node.clone());
+                let is_another_machine = new != node || host != old_host;
+                if is_another_machine {
+                    steps.departing_node = Some(node.clone());
                 }
                 if plan.members.insert(new.clone(), host).is_some() {
                     return Err(format!("{new} is already an etcd member"));
@@ -205,14 +212,14 @@ impl FleetPlan {
 
                 let group = plan.nodes.remove(node).unwrap_or(SlotGroup::Server);
                 plan.nodes.entry(new.clone()).or_insert(group);
-                steps.joins = Some(new.clone());
-                steps.adds_member = Some(new.clone());
-                steps.removes_host = Some(old_host);
+                steps.joining_node = Some(new.clone());
+                steps.added_member = Some(new.clone());
+                steps.removed_member_host = Some(old_host);
             }
         }
 
-        plan.removed.extend(steps.departs.clone());
-        plan.removed_hosts.extend(steps.removes_host.clone());
+        plan.removed.extend(steps.departing_node.clone());
+        plan.removed_hosts.extend(steps.removed_member_host.clone());
         plan.prune_and_check()?;
         Ok(steps)
     }
@@ -255,14 +262,15 @@ impl FleetPlan {
     }
 
     pub(super) fn client_url(&self, host: &str) -> EtcdEndpoint {
-        EtcdEndpoint { tls: true, host: host.to_owned(), port: self.port }
+        EtcdEndpoint { uses_tls: true, host: host.to_owned(), port: self.port }
     }
 
+    /// The URL at which the etcd member on `host` serves the other members. Its port follows the client port.
     pub(super) fn peer_url(&self, host: &str) -> EtcdEndpoint {
         EtcdEndpoint { port: self.port + 1, ..self.client_url(host) }
     }
 
-    pub(super) fn endpoints(&self) -> Vec<EtcdEndpoint> {
+    pub(super) fn client_urls(&self) -> Vec<EtcdEndpoint> {
         self.members.values().map(|host| self.client_url(host)).collect()
     }
 
@@ -270,7 +278,7 @@ impl FleetPlan {
     pub(crate) fn admin_store(&self, directory: &Path) -> FleetStore {
         let [ca, certificate, key] =
             ["ca.crt", "admin.crt", "admin.key"].map(|name| authority_directory(directory).join(name));
-        FleetStore::new(EtcdClient::new(self.endpoints(), EtcdCredential { ca, certificate, key }), &self.cluster)
+        FleetStore::new(EtcdClient::new(self.client_urls(), EtcdCredential { ca, certificate, key }), &self.cluster)
     }
 }
 
@@ -289,7 +297,7 @@ mod tests {
     #[test]
     fn a_repeated_fleet_init_needs_to_list_only_the_changed_nodes() {
         let plan = FleetPlan::from_options(None, &first()).unwrap();
-        let urls: Vec<_> = plan.endpoints().iter().map(ToString::to_string).collect();
+        let urls: Vec<_> = plan.client_urls().iter().map(ToString::to_string).collect();
         assert_eq!(urls, ["https://a:2479", "https://10.0.0.2:2479", "https://[fd00::3]:2479"]);
         assert_eq!(FleetPlan::from_options(Some(plan.clone()), &first()).unwrap(), plan);
         let changes = InitOptions { servers: names("d"), remove: names("w"), ..InitOptions::default() };
@@ -302,13 +310,19 @@ mod tests {
     fn replacing_a_node_retires_the_old_machine_unless_name_and_address_are_unchanged() {
         let plan = FleetPlan::from_options(None, &first()).unwrap();
         let replace = |with: &str| {
-            let (new, host) = split_member(with);
+            let (new, host) = split_name_and_address(with);
             plan.steps_for(&FleetChange::Replace { node: "c".into(), new, host })
         };
         let same = replace("c").unwrap();
-        assert_eq!((same.plan, same.departs, same.removes_host), (plan.clone(), None, Some("fd00::3".into())));
+        assert_eq!(
+            (same.plan, same.departing_node, same.removed_member_host),
+            (plan.clone(), None, Some("fd00::3".into()))
+        );
         let moved = replace("c=10.0.0.9").unwrap();
-        assert_eq!((moved.departs, moved.plan.removed.len(), moved.plan.removed_hosts.len()), (Some("c".into()), 0, 1));
+        assert_eq!(
+            (moved.departing_node, moved.plan.removed.len(), moved.plan.removed_hosts.len()),
+            (Some("c".into()), 0, 1)
+        );
         let other = replace("d").unwrap().plan;
         assert_eq!(
             (other.nodes["d"], &*other.members["d"], other.removed.contains("c")),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_untrusted as untrusted;
 
 /// The extra time that a node gets to confirm a change. The whole wait is this plus twice the interval at which the
@@ -35,9 +35,11 @@ pub async fn run(directory: &Path, change: &FleetChange, unlock: bool) -> Result
     print_next_steps(&done, directory);
     let confirmed = confirmed
         .map_err(|error| Failure::new(format!("the change is made, but the confirmations cannot be read: {error}")))?;
-    Ok(if confirmed && done.still_held.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if confirmed && done.still_held_slots.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Converts the error of a fleet change into a command's failure, with a hint if there is one. Invalid arguments give
+/// exit code 2.
 pub(super) fn change_failure(error: ChangeError) -> Failure {
     match error {
         ChangeError::Setup(error @ SetupError::Invalid(_)) => Failure::new(error).code(2),
@@ -57,30 +59,31 @@ fn print_summary(done: &AppliedChange, change: &FleetChange) {
         FleetChange::Renew => "renewed the certificates for one year".to_owned(),
     };
     say!("{what}; the fleet has {} nodes and {} etcd members", plan.nodes.len(), plan.members.len());
-    for held in &done.unlocked {
+    for held in &done.freed_slots {
         say!("unlocked: {}", untrusted::safe_line(&held.describe(clock::unix_ms())));
     }
 }
 
+/// Prints what the operator still has to do after a change: free held slots, add an etcd member, or join the new node.
 fn print_next_steps(done: &AppliedChange, directory: &Path) {
     let steps = &done.steps;
     let shown = directory.display();
-    for held in &done.still_held {
+    for held in &done.still_held_slots {
         let text = untrusted::safe_line(&held.describe(clock::unix_ms()));
         say!("{text}; check that node, then run `zeta-bft fleet unlock {} --reason ...` on another", held.slot);
     }
-    if steps.removes_host.is_some() && steps.plan.members.len() == 2 {
+    if steps.removed_member_host.is_some() && steps.plan.members.len() == 2 {
         say!(
             "etcd now stops if one more member fails; add one with `zeta-bft fleet add {shown} NAME --server --member ADDRESS`"
         );
     }
 
-    let Some(node) = &steps.joins else { return };
-    let bundle = bundle::node_directory(directory, node);
+    let Some(node) = &steps.joining_node else { return };
+    let bundle = bundle::bundle_directory(directory, node);
     say!("next: copy {} to {node} and run there: zeta-bft fleet join --delete {node}", bundle.display());
     say!("--delete removes that copy once the node has joined; keep the original");
-    if steps.adds_member.is_some() {
-        say!("it needs etcd: {}", platform().install_etcd_advice());
+    if steps.added_member.is_some() {
+        say!("it needs etcd: {}", current_platform().install_etcd_advice());
     }
     if steps.plan.nodes.get(node) == Some(&SlotGroup::Server) {
         say!("until {node} reports, it counts as a server that is down, which can hold up the restarts of the others");
@@ -89,7 +92,7 @@ fn print_next_steps(done: &AppliedChange, directory: &Path) {
 
 /// How far a node has got in applying a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Progress {
+enum NodeProgress {
     Confirmed,
     Behind,
     Silent,
@@ -100,6 +103,8 @@ enum Progress {
 
 /// Waits a limited time for the live nodes to apply the change, and prints the nodes that have not. Returns true if
 /// every node has applied it, not counting a node that has yet to join.
+///
+/// After a renewal, `renewed_until` is the Unix time in seconds until which each node's certificates must be valid.
 async fn await_confirmations(
     done: &mut AppliedChange,
     directory: &Path,
@@ -108,24 +113,25 @@ async fn await_confirmations(
     let AppliedChange { steps, enrolment, store, .. } = done;
     let started = clock::now();
     let nodes = loop {
-        let others = enrolment.0.keys().filter(|node| Some(*node) != steps.joins.as_ref());
-        let mut nodes: BTreeMap<String, Progress> = others.map(|node| (node.clone(), Progress::Silent)).collect();
+        let others = enrolment.0.keys().filter(|node| Some(*node) != steps.joining_node.as_ref());
+        let mut nodes: BTreeMap<String, NodeProgress> =
+            others.map(|node| (node.clone(), NodeProgress::Silent)).collect();
         let mut keep_waiting = false;
 
         let visit = |node: &str, value: &[u8]| {
             let status = FleetNodeStatus::verify(value, &steps.plan.cluster, node, enrolment).ok();
             let Some((progress, status)) = nodes.get_mut(node).zip(status) else { return };
             *progress = match FleetNodeStatus::parse_applied_unverified(value) {
-                None => Progress::OlderVersion,
+                None => NodeProgress::OlderVersion,
                 Some(applied) if applied.list_serial < steps.plan.serial && status.is_stale(clock::unix_ms()) => {
-                    Progress::Silent
+                    NodeProgress::Silent
                 }
-                Some(applied) if applied.list_serial < steps.plan.serial => Progress::Behind,
-                Some(applied) if applied.certificates_end < renewed_until => Progress::OldCertificate,
-                Some(_) => Progress::Confirmed,
+                Some(applied) if applied.list_serial < steps.plan.serial => NodeProgress::Behind,
+                Some(applied) if applied.certificates_end < renewed_until => NodeProgress::OldCertificate,
+                Some(_) => NodeProgress::Confirmed,
             };
             let limit = Duration::from_millis(status.interval_ms) * 2 + CONFIRM_SLACK;
-            keep_waiting |= *progress == Progress::Behind && clock::now().saturating_since(started) < limit;
+            keep_waiting |= *progress == NodeProgress::Behind && clock::now().saturating_since(started) < limit;
         };
 
         store.for_each_status(visit).await?;
@@ -135,18 +141,18 @@ async fn await_confirmations(
         tokio::time::sleep(CONFIRM_PAUSE).await;
     };
 
-    let nodes_with = |wanted: Progress| -> Vec<&String> {
+    let nodes_with = |wanted: NodeProgress| -> Vec<&String> {
         nodes.iter().filter(|(_, progress)| **progress == wanted).map(|(node, _)| node).collect()
     };
-    let confirmed = nodes_with(Progress::Confirmed).len();
+    let confirmed = nodes_with(NodeProgress::Confirmed).len();
     say!("{confirmed} of {} nodes have confirmed", nodes.len());
 
     let join = format!("run `zeta-bft fleet join` there with a new copy of {}", directory.join("nodes/NAME").display());
     for (progress, text) in [
-        (Progress::Behind, "not confirmed; check `journalctl -u zeta-bft-fleet` there".to_owned()),
-        (Progress::Silent, "silent; a node follows as soon as it reaches etcd".to_owned()),
-        (Progress::OlderVersion, format!("an older version, which ignores the change; upgrade it, or {join}")),
-        (Progress::OldCertificate, format!("a certificate that etcd cannot deliver is not renewed; {join}")),
+        (NodeProgress::Behind, "not confirmed; check `journalctl -u zeta-bft-fleet` there".to_owned()),
+        (NodeProgress::Silent, "silent; a node follows as soon as it reaches etcd".to_owned()),
+        (NodeProgress::OlderVersion, format!("an older version, which ignores the change; upgrade it, or {join}")),
+        (NodeProgress::OldCertificate, format!("a certificate that etcd cannot deliver is not renewed; {join}")),
     ] {
         let names = nodes_with(progress);
         if !names.is_empty() {

@@ -9,12 +9,12 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::tools::{run_tool, unit_properties};
+use zeta_bft_cli::tools::{read_unit_properties, run_tool};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::tools::journalctl;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_untrusted as untrusted;
 
 /// An etcd member that runs this long counts as started, because a member that cannot start exits much sooner.
@@ -24,7 +24,9 @@ const JOINS_WITHIN: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct JoinOptions {
+    /// Install the files, but start no unit.
     pub no_start: bool,
+    /// Delete the copy of the bundle after the node has joined.
     pub delete: bool,
 }
 
@@ -36,9 +38,9 @@ pub async fn run(
     bundle: &Path,
     JoinOptions { no_start, delete }: JoinOptions,
 ) -> Result<ExitCode, Failure> {
-    let on_nixos = ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd && platform().is_nixos();
-    let units = if ServiceManager::for_paths(&paths.0) == ServiceManager::Up {
-        paths.public_dir()
+    let on_nixos = ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd && current_platform().is_nixos();
+    let unit_dir = if ServiceManager::for_paths(&paths.0) == ServiceManager::Up {
+        paths.public_config_dir()
     } else {
         "/etc/systemd/system".into()
     };
@@ -51,7 +53,7 @@ pub async fn run(
     {
         let replace = format!("run `zeta-bft fleet replace DIR {node}` where you ran `fleet init`");
         let hint = match obstacle {
-            JoinObstacle::Outdated => format!("join with a new copy of DIR/nodes/{node}"),
+            JoinObstacle::OutdatedBundle => format!("join with a new copy of DIR/nodes/{node}"),
             JoinObstacle::DataLost => format!("{replace}, then join with a new copy of the bundle"),
         };
         if !no_start {
@@ -60,7 +62,7 @@ pub async fn run(
         complain!("warning: {obstacle}; {hint}");
     }
 
-    bundle::install(bundle, paths, if on_nixos { None } else { Some(&*units) })?;
+    bundle::install(bundle, paths, if on_nixos { None } else { Some(&*unit_dir) })?;
     say!("installed the fleet bundle of {owner}");
     if on_nixos {
         let etcd = if member.is_some() { " and zeta.bft.fleet.etcd.enable" } else { "" };
@@ -100,7 +102,7 @@ async fn start_units(member: Option<BundledMember>) -> Result<(), Failure> {
     systemctl(&["restart", UNIT]).await?;
 
     let in_quorum = match member {
-        Some(member) => await_member(member).await?,
+        Some(member) => await_member_in_quorum(member).await?,
         None => true,
     };
     if in_quorum {
@@ -113,10 +115,10 @@ async fn start_units(member: Option<BundledMember>) -> Result<(), Failure> {
 
 /// Waits for this node's etcd member. Returns true once it is in a quorum, or false if it keeps running but etcd has no
 /// quorum yet. Fails if it exits, or does not join an existing quorum within [`JOINS_WITHIN`].
-async fn await_member(mut member: BundledMember) -> Result<bool, Failure> {
+async fn await_member_in_quorum(mut member: BundledMember) -> Result<bool, Failure> {
     let see_log = format!("see `journalctl -u {ETCD_UNIT}`");
     let main_pid = async || {
-        let shown = unit_properties(ETCD_UNIT, "MainPID").await;
+        let shown = read_unit_properties(ETCD_UNIT, "MainPID").await;
         shown.ok()?.get("MainPID")?.parse::<u32>().ok().filter(|pid| *pid != 0)
     };
 

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_net::grpc::client::connect_with_rare_pings;
 use zeta_bft_net::v1::FleetOverrideRequest;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_untrusted as untrusted;
@@ -32,9 +32,9 @@ pub async fn set_hold(
 ) -> Result<ExitCode, Failure> {
     let until_ms =
         duration.map(|time| u64::try_from((clock::since_unix_epoch() + time).as_millis()).unwrap_or(u64::MAX));
-    let is_longer = |earlier: &FleetSwitch| until_ms.is_some_and(|until_ms| earlier.is_on(until_ms));
+    let outlasts_new_hold = |earlier: &FleetSwitch| until_ms.is_some_and(|until_ms| earlier.is_on(until_ms));
     let change = |earlier: &FleetSwitch, next: FleetSwitch| {
-        if is_longer(earlier) {
+        if outlasts_new_hold(earlier) {
             FleetSwitch { serial: next.serial, ..earlier.clone() }
         } else {
             FleetSwitch { on, until_ms, ..next }
@@ -44,13 +44,13 @@ pub async fn set_hold(
     let (earlier, serial) = write_switch(&mut fleet, SwitchName::Hold, change, reason, None).await?;
     if on && earlier.is_on(clock::unix_ms()) {
         let end = earlier.until_ms.map_or_else(|| "released".to_owned(), zeta_bft_host::dates::rfc3339_ms);
-        let done = if is_longer(&earlier) { "kept the longer" } else { "replaced the" };
+        let done = if outlasts_new_hold(&earlier) { "kept the longer" } else { "replaced the" };
         let text = format!("{done} hold until {end}, set on {}: {}", earlier.by, earlier.reason);
         say!("{}", untrusted::safe_line(&text));
     }
 
     let what = if on { "the fleet is on hold" } else { "the fleet hold is released" };
-    let deadline = clock::deadline(fleet.settings.interval * 2 + Duration::from_secs(5));
+    let deadline = clock::deadline(fleet.settings.status_interval * 2 + Duration::from_secs(5));
     let is_behind = |node: &&NodeView| node.hold_serial < serial;
     let nodes = loop {
         let nodes = view::read_nodes(&mut fleet)
@@ -77,8 +77,8 @@ pub async fn set_hold(
 
 /// Resets the circuit breaker, and acknowledges the current k3s failures so that they do not trip it again.
 pub async fn reset_breaker(mut fleet: FleetConnection, reason: &str) -> Result<ExitCode, Failure> {
-    let failing = fleet.store.survey(&fleet.enrolment).await.map_err(etcd_failure)?.failing;
-    write_switch(&mut fleet, SwitchName::Breaker, |_, next| next, reason, Some(&failing)).await?;
+    let failing = fleet.store.survey_nodes(&fleet.enrolment).await.map_err(etcd_failure)?.failing;
+    write_switch(&mut fleet, SwitchName::Breaker, |_, switched_off| switched_off, reason, Some(&failing)).await?;
     say!("the circuit breaker is reset");
     if !failing.0.is_empty() {
         say!("k3s still fails on {}; those nodes may now restart it in turn", abbreviate_names(failing.0.keys()));
@@ -98,6 +98,7 @@ async fn write_switch(
     acknowledged: Option<&FailingNodes>,
 ) -> Result<(FleetSwitch, u64), Failure> {
     let node = fleet.settings.node.as_str();
+    // The write fails if another node has written since the read. Then read again and retry.
     for _ in 0..5 {
         let shared = fleet.store.publish_and_read(node, None).await.map_err(etcd_failure)?;
         let stored = if name == SwitchName::Hold { &shared.hold } else { &shared.breaker };
@@ -127,7 +128,7 @@ pub async fn unlock_slot(mut fleet: FleetConnection, which: Option<&str>, reason
     let describe = |held: &HeldSlot| untrusted::safe_line(&held.describe(now_ms));
 
     let is_selected = |held: &&HeldSlot| match which {
-        Some(name) => held.slot.to_string() == name || held.claim().is_some_and(|claim| claim.node == name),
+        Some(name) => held.slot.to_string() == name || held.parse_claim().is_some_and(|claim| claim.node == name),
         None => true,
     };
     let [held] = slots.iter().filter(is_selected).collect::<Vec<_>>()[..] else {
@@ -138,7 +139,7 @@ pub async fn unlock_slot(mut fleet: FleetConnection, which: Option<&str>, reason
         return Err(Failure::new(format!("name one of the held slots: {}", all.join("; "))));
     };
 
-    let record = held.claim().map(|claim| UnlockRecord { claim, by, reason, at_ms: now_ms });
+    let record = held.parse_claim().map(|claim| UnlockRecord { claim, by, reason, at_ms: now_ms });
     if !fleet.store.release_slot(held, record.as_ref()).await.map_err(write_failure)? {
         return Err(Failure::new(format!("slot {} has just changed and was not unlocked", held.slot))
             .hint("check `zeta-bft fleet` and try again"));
@@ -149,7 +150,7 @@ pub async fn unlock_slot(mut fleet: FleetConnection, which: Option<&str>, reason
 
 /// Asks this node's warden to let the waiting k3s repair go ahead without a repair slot.
 pub async fn override_slot(paths: &FleetPaths, reason: String) -> Result<ExitCode, Failure> {
-    let connection = connect_quietly(&paths.gate_socket()).await;
+    let connection = connect_with_rare_pings(&paths.gate_socket()).await;
     let connection = connection.map_err(|error| Failure::new(error).hint("check that the warden is running"))?;
     let mut warden = FleetGateServiceClient::new(connection.channel);
 

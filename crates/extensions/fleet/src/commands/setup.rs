@@ -13,19 +13,19 @@ use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::NodeId;
 use zeta_bft_host::files;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// Creates or updates the fleet directory, with a bundle for each node, and prints the next steps.
 pub fn init(directory: &Path, changes: &InitOptions) -> Result<ExitCode, Failure> {
     let _lock = if directory.join("authority").exists() { lock_directory(directory)? } else { None };
     let mut plan = FleetPlan::for_init(directory, changes).map_err(|error| Failure::new(error).code(2))?;
-    bundle::write_all(directory, &mut plan)?;
+    bundle::write_fleet_directory(directory, &mut plan)?;
 
     let shown = directory.display();
-    let bundle = bundle::node_directory(directory, "NAME");
+    let bundle = bundle::bundle_directory(directory, "NAME");
     say!("wrote {shown}: {} nodes, {} etcd members, certificates for one year", plan.nodes.len(), plan.members.len());
     say!("\nnext:");
-    say!("  on the members: {}", platform().install_etcd_advice());
+    say!("  on the members: {}", current_platform().install_etcd_advice());
     say!("  copy {} to each node and run there: zeta-bft fleet join --delete NAME", bundle.display());
     say!("  (--delete removes that copy once the node has joined; keep the original)");
     say!("  then, here: zeta-bft fleet authorize {shown}");
@@ -77,14 +77,14 @@ pub fn enroll(
             };
             let separator = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
             let line = crate::enrolment::Enrolment([(node.to_string(), enrolled)].into());
-            std::fs::create_dir_all(paths.public_dir())
+            std::fs::create_dir_all(paths.public_config_dir())
                 .and_then(|()| files::replace(&file, format!("{old}{separator}{line}").as_bytes(), 0o644))
                 .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display())))?;
         }
     }
 
     if let Some(settings) = settings
-        && identity::listed_nodes(paths, &settings)?.0.get(node.as_str()) != Some(&enrolled)
+        && identity::read_enrolled_nodes(paths, &settings)?.0.get(node.as_str()) != Some(&enrolled)
     {
         return Err(Failure::new(format!("the fleet's signed node list overrides the line for {node}"))
             .hint("run `zeta-bft fleet add` where you ran `fleet init`"));

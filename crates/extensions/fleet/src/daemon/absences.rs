@@ -17,6 +17,7 @@ const STEADY_AFTER: Duration = Duration::from_hours(1);
 /// The most absences in one report to the warden.
 const MAX_REPORTED: usize = 16;
 
+/// One node's recent absences: the periods in which it did not report.
 #[derive(Debug)]
 struct Absence {
     /// When the first of the node's recent absences began, in Unix milliseconds.
@@ -26,21 +27,22 @@ struct Absence {
     count: u32,
     is_over: bool,
     /// When the node was last found to be missing.
-    last_missing: Timestamp,
+    last_missing_at: Timestamp,
 }
 
+/// The nodes that do not report now, and the history of those that recently did not.
 #[derive(Debug, Default)]
-pub(super) struct Absences {
+pub(super) struct NodeAbsences {
     /// The nodes that have stopped reporting. The latest comes first, so that a shortened list names it.
     pub(super) silent: Vec<String>,
     /// The nodes that have not joined in time, in the same order.
     pub(super) unjoined: Vec<String>,
     /// When a node that had no recent absence last went missing.
-    pub(super) newest: Option<Timestamp>,
+    pub(super) newest_absence_at: Option<Timestamp>,
     recent: BTreeMap<String, Absence>,
 }
 
-impl Absences {
+impl NodeAbsences {
     /// Records which nodes are missing now: the silent nodes of `survey`, and those in `unjoined`.
     ///
     /// `unjoined` maps each node that has not joined in time to when it was first seen, in Unix milliseconds.
@@ -57,20 +59,23 @@ impl Absences {
         self.unjoined = unjoined.keys().cloned().collect();
 
         let missing: BTreeMap<_, _> = silent.chain(unjoined).collect();
+        // End the absences of nodes that report again, and forget those that have been over for long enough.
         self.recent.retain(|node, absence| {
             absence.is_over |= !missing.contains_key(node);
-            !absence.is_over || now.saturating_since(absence.last_missing) < STEADY_AFTER
+            !absence.is_over || now.saturating_since(absence.last_missing_at) < STEADY_AFTER
         });
+
+        // Count a new absence for each missing node whose last one is over. A new entry starts out as over.
         for (node, since_ms) in missing {
             let absence = self.recent.entry(node).or_insert_with(|| {
-                self.newest = Some(now);
-                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_missing: now }
+                self.newest_absence_at = Some(now);
+                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_missing_at: now }
             });
             if std::mem::take(&mut absence.is_over) {
                 absence.since_ms = since_ms;
                 absence.count = absence.count.saturating_add(1);
             }
-            absence.last_missing = now;
+            absence.last_missing_at = now;
         }
 
         for nodes in [&mut self.silent, &mut self.unjoined] {
@@ -84,8 +89,8 @@ impl Absences {
 
     /// The current absences, the longest first.
     pub(super) fn to_report(&self) -> Vec<FleetAbsence> {
-        let mut present: Vec<_> = self.recent.iter().filter(|(_, absence)| !absence.is_over).collect();
-        present.sort_by_key(|(_, absence)| absence.since_ms);
+        let mut ongoing: Vec<_> = self.recent.iter().filter(|(_, absence)| !absence.is_over).collect();
+        ongoing.sort_by_key(|(_, absence)| absence.since_ms);
 
         let report = |(node, absence): (&String, &Absence)| FleetAbsence {
             node: node.clone(),
@@ -93,7 +98,7 @@ impl Absences {
             first_ms: absence.first_ms,
             count: absence.count,
         };
-        present.into_iter().take(MAX_REPORTED).map(report).collect()
+        ongoing.into_iter().take(MAX_REPORTED).map(report).collect()
     }
 }
 
@@ -117,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_nodes_absences_are_counted_until_it_has_reported_for_an_hour() {
-        let mut absences = Absences::default();
+        let mut absences = NodeAbsences::default();
         for (second, silent, expected) in [
             (1, &["a"][..], &[("a", 1, 1)][..]),
             (2, &["a", "z"], &[("a", 1, 1), ("z", 2, 1)]),

@@ -1,6 +1,6 @@
 //! The alerts that the fleet process reports to its warden for as long as they hold. The warden's alerter pages for them.
 
-use super::absences::Absences;
+use super::absences::NodeAbsences;
 use crate::abbreviate_names;
 use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, JOIN_ADVICE, MemberHealth};
 use crate::slot::HeldSlot;
@@ -23,6 +23,7 @@ pub(super) fn backdate(alert: FleetAlert, lasted: Duration) -> FleetAlert {
     FleetAlert { since_ms: Some(clock::unix_ms().saturating_sub(lasted_ms)), ..alert }
 }
 
+/// The alert that no etcd member has answered for the duration `outage`. `problem` is the latest error.
 pub(super) fn etcd_unreachable(outage: Duration, problem: &str) -> FleetAlert {
     let text = format!(
         "the fleet's etcd has been unreachable for {} s, so a running k3s cannot be restarted without `zeta-bft fleet override`. \
@@ -78,17 +79,20 @@ pub(super) fn stuck_slot<'a>(
     now_ms: u64,
 ) -> Option<FleetAlert> {
     let is_old = |since_ms: u64| Duration::from_millis(now_ms.saturating_sub(since_ms)) >= limit;
-    let stuck = slots.find(|held| held.claim().is_none_or(|claim| is_old(claim.since_ms)))?;
+    let stuck = slots.find(|held| held.parse_claim().is_none_or(|claim| is_old(claim.since_ms)))?;
     let text = format!(
         "{}, and its k3s has not been seen healthy. Check that node, then run `zeta-bft fleet unlock {} --reason ...`",
         stuck.describe(now_ms),
         stuck.slot
     );
-    Some(FleetAlert { since_ms: stuck.claim().map(|claim| claim.since_ms), ..alert(PageCause::FleetSlotStuck, text) })
+    Some(FleetAlert {
+        since_ms: stuck.parse_claim().map(|claim| claim.since_ms),
+        ..alert(PageCause::FleetSlotStuck, text)
+    })
 }
 
 /// The alert for the nodes that are silent or have never joined, if there are any.
-pub(super) fn stale_nodes(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
+pub(super) fn stale_nodes(absences: &NodeAbsences, enrolled: usize) -> Option<FleetAlert> {
     if absences.is_empty() {
         return None;
     }

@@ -29,6 +29,7 @@ pub(super) fn node_status(
         let health = assessment.map_or(Health::Unknown, |assessment| assessment.health);
         let certificate_expires =
             assessment.is_some_and(|assessment| assessment.reason == Some(Reason::CertificateEnds));
+        // A k3s whose only fault is a certificate that will soon expire still serves.
         let serving = health == Health::Ok || certificate_expires;
         let failing = !serving && matches!(health, Health::Failing | Health::Blocked);
         if serving {
@@ -46,17 +47,18 @@ pub(super) fn node_status(
         }
     });
 
-    let staffing = (settings.posts > 0).then(|| zeta_bft_posts::status::read_summary(&paths.0, settings.posts));
+    let staffing =
+        (settings.post_count > 0).then(|| zeta_bft_posts::status::read_summary(&paths.0, settings.post_count));
     let (health, note) = node_health(poll);
     FleetNodeStatus {
         cluster: settings.cluster.to_string(),
         node: settings.node.to_string(),
         at_ms,
-        interval_ms: u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX),
+        interval_ms: u64::try_from(settings.status_interval.as_millis()).unwrap_or(u64::MAX),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         health,
         mode: view.map_or(mode.as_str(), |view| &view.mode).to_owned(),
-        posts: staffing.map(|staffing| PostStaffing { staffed: staffing.staffed, count: settings.posts }),
+        posts: staffing.map(|staffing| PostStaffing { staffed: staffing.staffed, count: settings.post_count }),
         k3s,
         last_repair: view.and_then(last_repair),
         hold_serial: poll.hold_serial,
@@ -82,6 +84,7 @@ fn node_health(poll: &WardenPoll) -> (NodeHealth, Option<String>) {
     }
 }
 
+/// The most recent repair action on any of the node's subjects.
 fn last_repair(view: &QuorumView) -> Option<RepairSummary> {
     let actions = view.subjects.iter().filter_map(|subject| Some((subject, subject.last_action.as_ref()?)));
     let (subject, action) = actions.max_by_key(|(_, action)| action.at.parse::<jiff::Timestamp>().ok())?;

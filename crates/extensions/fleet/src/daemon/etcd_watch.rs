@@ -5,7 +5,7 @@
 use super::alerts;
 use crate::etcd::PROBE_LIMIT;
 use crate::identity;
-use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
+use crate::members::{EtcdHealth, RESTRICTED_ADVICE, RESTRICTED_WARNING};
 use crate::own_member::{self, MemberDiagnosis};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetReport;
-use zeta_bft_status::problems::fleet::{MemberDown, MemberFault};
+use zeta_bft_status::problems::fleet::{MemberDownMarker, MemberFault};
 
 /// How long a published fault stays valid for the warden. This exceeds the longest time between two probes.
 const FAULT_LIFE_MS: u64 = 3 * MAX_INTERVAL_MS;
@@ -30,7 +30,7 @@ pub(super) struct EtcdFindings {
     pub(super) health: EtcdHealth,
     pub(super) is_monitor: bool,
     /// Set while this node's own member is down.
-    pub(super) own: Option<MemberDiagnosis>,
+    pub(super) own_member_fault: Option<MemberDiagnosis>,
     /// When each endpoint went down.
     down_since: BTreeMap<String, Timestamp>,
 }
@@ -47,20 +47,21 @@ pub(super) async fn run(
     loop {
         let enrolment = identity::enrolment_with_self(paths, settings, Some(own_key)).ok();
         let is_monitor = enrolment.is_none_or(|enrolment| enrolment.is_monitor(settings.node.as_str()));
-        let should_probe = is_monitor || paths.public_dir().join(identity::MEMBER_CERTIFICATE).exists();
+        let should_probe = is_monitor || paths.public_config_dir().join(identity::MEMBER_CERTIFICATE).exists();
         let health = if should_probe {
-            identity::open_store(paths, settings).probe(PROBE_LIMIT).await.0
+            identity::open_store(paths, settings).probe_members(PROBE_LIMIT).await.0
         } else {
             EtcdHealth { alarms: Some(Vec::new()), ..EtcdHealth::default() }
         };
         if health.is_restricted && !was_restricted {
-            tracing::warn!("{RESTRICTED}. {RESTRICTED_ADVICE}");
+            tracing::warn!("{RESTRICTED_WARNING}. {RESTRICTED_ADVICE}");
         }
         was_restricted = health.is_restricted;
 
         // A running member can miss one probe during an election, so it counts as down only from the second miss.
-        let is_certain =
-            |own: &MemberDiagnosis| own.fault != MemberFault::NotServing || down_since.contains_key(&own.endpoint);
+        let is_certain = |diagnosis: &MemberDiagnosis| {
+            diagnosis.fault != MemberFault::NotServing || down_since.contains_key(&diagnosis.endpoint)
+        };
         let own = own_member::diagnose(paths, &health).await.filter(is_certain);
         if let Err(error) = publish_own_fault(paths, own.as_ref()) {
             tracing::warn!(%error, "cannot tell the warden about this node's etcd member");
@@ -68,27 +69,33 @@ pub(super) async fn run(
 
         let since = |endpoint: &String| down_since.get(endpoint).copied().unwrap_or_else(clock::now);
         down_since = health.down_members().map(|member| (member.endpoint.clone(), since(&member.endpoint))).collect();
-        findings.send_replace(Some(EtcdFindings { health, is_monitor, own, down_since: down_since.clone() }));
-        tokio::time::sleep(settings.interval * 2).await;
+        findings.send_replace(Some(EtcdFindings {
+            health,
+            is_monitor,
+            own_member_fault: own,
+            down_since: down_since.clone(),
+        }));
+        tokio::time::sleep(settings.status_interval * 2).await;
     }
 }
 
 /// Writes or deletes the file from which the warden lists this node's member as down.
-fn publish_own_fault(paths: &FleetPaths, own: Option<&MemberDiagnosis>) -> std::io::Result<()> {
-    let file = MemberDown::file(&paths.0);
-    let Some(own) = own else { return file.remove() };
+fn publish_own_fault(paths: &FleetPaths, diagnosis: Option<&MemberDiagnosis>) -> std::io::Result<()> {
+    let file = MemberDownMarker::file(&paths.0);
+    let Some(diagnosis) = diagnosis else { return file.remove() };
 
-    let down = MemberDown { fault: own.fault, valid_until_ms: clock::unix_ms() + FAULT_LIFE_MS };
+    let down = MemberDownMarker { fault: diagnosis.fault, valid_until_ms: clock::unix_ms() + FAULT_LIFE_MS };
     file.write(&down)
 }
 
 impl EtcdFindings {
+    /// How long the etcd member at `endpoint` has been down; zero if it is up.
     pub(super) fn downtime(&self, endpoint: &str, now: Timestamp) -> Duration {
         self.down_since.get(endpoint).map_or(Duration::ZERO, |since| now.saturating_since(*since))
     }
 
     /// Raises or clears the alert for etcd's alarms in the next report.
-    pub(super) fn add_alarm_to(&self, report: &mut FleetReport) {
+    pub(super) fn update_alarm_alert(&self, report: &mut FleetReport) {
         match self.health.alarms.as_deref() {
             None => {}
             Some([]) => report.cleared.push(PageCause::FleetEtcdAlarm.to_string()),

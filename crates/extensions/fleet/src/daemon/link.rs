@@ -6,7 +6,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
-use zeta_bft_core::protocol::warden::gate::GateStatus;
+use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1;
@@ -19,50 +19,50 @@ const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// an error.
 #[derive(Clone, Debug)]
 pub(super) struct WardenPoll {
-    pub(super) gate: Result<GateStatus, String>,
+    pub(super) gate: Result<FleetGateStatus, String>,
     /// The serial number of the last fleet-wide hold or release that the warden has saved to disk.
     pub(super) hold_serial: u64,
     pub(super) view: Result<v1::QuorumView, String>,
 }
 
 impl WardenPoll {
-    pub(super) fn gate(&self) -> Option<&GateStatus> {
+    pub(super) fn fleet_gate_status(&self) -> Option<&FleetGateStatus> {
         self.gate.as_ref().ok()
     }
 
     pub(super) fn wants_slot(&self) -> bool {
-        self.gate().is_some_and(|gate| gate.wants_slot)
+        self.fleet_gate_status().is_some_and(|gate| gate.wants_slot)
     }
 }
 
 pub(super) struct WardenClient {
     paths: FleetPaths,
-    gate: Option<Channel>,
-    inspect: Option<Channel>,
+    gate_channel: Option<Channel>,
+    inspect_channel: Option<Channel>,
 }
 
 impl WardenClient {
     pub(super) fn new(paths: FleetPaths) -> Self {
-        Self { paths, gate: None, inspect: None }
+        Self { paths, gate_channel: None, inspect_channel: None }
     }
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
-    pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> WardenPoll {
+    pub(super) async fn report_and_poll(&mut self, report: v1::FleetReport) -> WardenPoll {
         let send = async |channel| {
             FleetGateServiceClient::new(channel).report(older_peers::request_with_headers(report)).await
         };
-        let gate = call_warden(&mut self.gate, &self.paths.gate_socket(), send).await;
+        let gate = call_warden(&mut self.gate_channel, &self.paths.gate_socket(), send).await;
         let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
-        let view = call_warden(&mut self.inspect, &self.paths.0.inspect_socket(), ask).await;
+        let view = call_warden(&mut self.inspect_channel, &self.paths.0.inspect_socket(), ask).await;
         WardenPoll {
             hold_serial: gate.as_ref().map_or(0, |gate| gate.hold_serial),
-            gate: gate.map(|gate| GateStatus {
+            gate: gate.map(|gate| FleetGateStatus {
                 at: Timestamp::from_nanos(gate.at_ns),
                 episode: EpisodeId(gate.episode),
                 wants_slot: gate.wants_slot,
-                acting: gate.acting,
+                is_repairing: gate.acting,
                 last_restart: gate.last_restart,
-                healthy: gate.healthy,
+                is_healthy: gate.healthy,
             }),
             view,
         }
@@ -71,17 +71,17 @@ impl WardenClient {
 
 /// Makes one call to the warden. The connection is kept for reuse only if the call succeeds.
 async fn call_warden<T>(
-    kept: &mut Option<Channel>,
+    cached_channel: &mut Option<Channel>,
     socket: &Path,
     send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
 ) -> Result<T, String> {
-    let channel = match kept.take() {
+    let channel = match cached_channel.take() {
         Some(channel) => channel,
         None => connect(socket).await.map_err(|error| error.to_string())?.channel,
     };
     let answer = tokio::time::timeout(CALL_LIMIT, send(channel.clone())).await;
     let answer = answer.map_err(|_| format!("no answer within {CALL_LIMIT:?}"))?;
     let answer = answer.map_err(|status| status.message().to_owned())?;
-    *kept = Some(channel);
+    *cached_channel = Some(channel);
     Ok(answer.into_inner())
 }

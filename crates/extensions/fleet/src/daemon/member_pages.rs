@@ -17,13 +17,13 @@ use zeta_bft_net::v1::{FleetAlert, FleetReport};
 /// otherwise page for a member that has just recovered.
 const TAKE_OVER_INTERVALS: u32 = 6;
 
-pub(super) struct MemberPager<'a> {
+pub(super) struct DownMemberPager<'a> {
     settings: &'a FleetSettings,
     /// Since when this monitor has been the one to page for each endpoint.
     responsible_since: BTreeMap<String, Timestamp>,
 }
 
-impl<'a> MemberPager<'a> {
+impl<'a> DownMemberPager<'a> {
     pub(super) fn new(settings: &'a FleetSettings) -> Self {
         Self { settings, responsible_since: BTreeMap::new() }
     }
@@ -44,51 +44,53 @@ impl<'a> MemberPager<'a> {
             return;
         }
 
-        let is_paged_by_host =
-            |member: &MemberHealth| survey.is_some_and(|survey| survey.down_members.contains(&member.endpoint));
-        let unattended: Vec<_> = health.down_members().filter(|member| !is_paged_by_host(member)).collect();
-        if unattended.is_empty() && findings.own.is_none() {
+        let is_paged_by_host = |member: &MemberHealth| {
+            survey.is_some_and(|survey| survey.members_paged_by_own_node.contains(&member.endpoint))
+        };
+        let down_without_page: Vec<_> = health.down_members().filter(|member| !is_paged_by_host(member)).collect();
+        if down_without_page.is_empty() && findings.own_member_fault.is_none() {
             report.cleared.push(PageCause::FleetEtcdMember.to_string());
         }
 
+        // The first monitor takes responsibility for the down members whose own nodes do not page.
         let node = self.settings.node.as_str();
         let is_first_monitor = survey.map_or(findings.is_monitor, |survey| survey.is_first_monitor(node));
         // A member whose node has not joined is covered by the page for that node.
         let awaits_node = survey.is_some_and(|survey| !survey.unreported.is_empty());
         let earlier = std::mem::take(&mut self.responsible_since);
         if is_first_monitor {
-            for member in unattended.iter().filter(|member| !(member.never_started && awaits_node)) {
+            for member in down_without_page.iter().filter(|member| !(member.never_started && awaits_node)) {
                 let since = earlier.get(&member.endpoint).copied().unwrap_or(now);
                 self.responsible_since.insert(member.endpoint.clone(), since);
             }
         }
 
         if !on_hold {
-            report.alerts.extend(self.own_alert(findings, now).or_else(|| self.monitor_alert(findings, now)));
+            report.alerts.extend(self.own_member_alert(findings, now).or_else(|| self.monitor_alert(findings, now)));
         }
     }
 
     /// The alert for this node's own etcd member, once it has been down for `page_after`.
-    fn own_alert(&self, findings: &EtcdFindings, now: Timestamp) -> Option<FleetAlert> {
-        let own = findings.own.as_ref()?;
-        let down_for = findings.downtime(&own.endpoint, now);
+    fn own_member_alert(&self, findings: &EtcdFindings, now: Timestamp) -> Option<FleetAlert> {
+        let diagnosis = findings.own_member_fault.as_ref()?;
+        let down_for = findings.downtime(&diagnosis.endpoint, now);
         if down_for < self.settings.page_after {
             return None;
         }
 
-        let alert = alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health);
+        let alert = alerts::own_member_down(self.settings.node.as_str(), diagnosis.fault, &findings.health);
         Some(alerts::backdate(alert, down_for))
     }
 
     /// The alert for the first down member that this monitor is responsible for and whose grace period is over.
     fn monitor_alert(&self, findings: &EtcdFindings, now: Timestamp) -> Option<FleetAlert> {
-        let is_due = |member: &&MemberHealth| {
+        let should_page = |member: &&MemberHealth| {
             let Some(since) = self.responsible_since.get(&member.endpoint) else { return false };
             let grace = if member.never_started { self.settings.join_grace() } else { self.settings.page_after };
-            now.saturating_since(*since) >= self.settings.interval * TAKE_OVER_INTERVALS
+            now.saturating_since(*since) >= self.settings.status_interval * TAKE_OVER_INTERVALS
                 && findings.downtime(&member.endpoint, now) >= grace
         };
-        let member = findings.health.down_members().find(is_due)?;
+        let member = findings.health.down_members().find(should_page)?;
         Some(alerts::backdate(alerts::member_down(member, &findings.health), findings.downtime(&member.endpoint, now)))
     }
 }

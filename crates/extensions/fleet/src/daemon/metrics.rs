@@ -4,7 +4,7 @@ use crate::members::{Alarm, EtcdHealth};
 use crate::survey::FleetSurvey;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use zeta_bft_net::exposition::{Exposition, expose};
+use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::metrics::{FixedFamily, Labels, new_registry, register};
 
 const NODE_STATES: [&str; 3] = ["enrolled", "stale", "failing"];
@@ -45,7 +45,7 @@ impl FleetMetrics {
         let kinds = Alarm::ALL.iter().map(|alarm| [alarm.as_str()]);
         let alarms = FixedFamily::new(&mut r, "zeta_bft_fleet_etcd_alarm", help, ["alarm"], kinds);
         Self {
-            exposition: expose(r),
+            exposition: into_exposition(r),
             etcd_up,
             slot_held,
             slot_waiting,
@@ -74,7 +74,8 @@ impl FleetMetrics {
 
     /// Sets the numbers of enrolled, stale and failing nodes.
     pub(super) fn set_node_counts(&self, survey: Option<&FleetSurvey>) {
-        let counts = survey.map_or([0; 3], |survey| [survey.enrolled, survey.stale.len(), survey.failing.0.len()]);
+        let counts =
+            survey.map_or([0; 3], |survey| [survey.enrolled_count, survey.stale.len(), survey.failing.0.len()]);
         for (state, count) in NODE_STATES.into_iter().zip(counts) {
             self.nodes.set([state], i64::try_from(count).unwrap_or(i64::MAX));
         }

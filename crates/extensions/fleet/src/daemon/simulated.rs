@@ -7,7 +7,7 @@ use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::signing::SigningKey;
-use zeta_bft_core::protocol::warden::gate::GateStatus;
+use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::QuorumView;
 
@@ -21,7 +21,7 @@ impl SimulatedDaemon {
     pub async fn run(mut self) {
         let view = QuorumView { status: "healthy".into(), mode: "act".into(), ..QuorumView::default() };
         loop {
-            let gate = Ok(GateStatus { at: clock::now(), healthy: true, ..GateStatus::default() });
+            let gate = Ok(FleetGateStatus { at: clock::now(), is_healthy: true, ..FleetGateStatus::default() });
             let hold_serial = self.0.fleet_hold().map_or(0, |hold| hold.serial);
             self.0.run_round(&WardenPoll { gate, hold_serial, view: Ok(view.clone()) }).await;
             tokio::time::sleep(REPORT_INTERVAL).await;

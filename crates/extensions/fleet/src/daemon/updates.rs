@@ -11,7 +11,11 @@ use zeta_bft_host::files;
 
 /// Saves the node list and the certificate from etcd, each only if the fleet's CA signed it and it is newer than the
 /// local one.
-pub(super) fn adopt(paths: &FleetPaths, settings: &FleetSettings, updates: &PublishedUpdates) -> Result<(), String> {
+pub(super) fn save_if_newer(
+    paths: &FleetPaths,
+    settings: &FleetSettings,
+    updates: &PublishedUpdates,
+) -> Result<(), String> {
     let Some(anchor) = identity::read_trust_anchor(paths, settings) else { return Ok(()) };
     let save = |name: &str, bytes: &[u8]| {
         let file = paths.state_dir().join(name);
@@ -20,7 +24,7 @@ pub(super) fn adopt(paths: &FleetPaths, settings: &FleetSettings, updates: &Publ
 
     if let Some(value) = &updates.list {
         let saved_serial = identity::read_signed_list(paths, settings).map(|list| list.serial);
-        let known = identity::list_serial(paths, settings);
+        let known = identity::newest_list_serial(paths, settings);
         match anchor.verify_list(value).map(|list| list.serial) {
             None => warn!("ignoring the node list in etcd: the fleet's CA has not signed it"),
             Some(serial) if serial < known => {
@@ -46,11 +50,12 @@ pub(super) fn adopt(paths: &FleetPaths, settings: &FleetSettings, updates: &Publ
 }
 
 /// Reads the serial of this node's node list, and the earliest expiry of its certificates other than the CA's.
-pub(super) fn read_applied(paths: &FleetPaths, settings: &FleetSettings) -> AppliedUpdates {
-    let own =
-        expiry::read(paths, settings).into_iter().filter(|expiry| !expiry.file.ends_with(identity::CA_CERTIFICATE));
+pub(super) fn read_applied_updates(paths: &FleetPaths, settings: &FleetSettings) -> AppliedUpdates {
+    let node_certificates = expiry::read_certificate_expiries(paths, settings)
+        .into_iter()
+        .filter(|expiry| !expiry.file.ends_with(identity::CA_CERTIFICATE));
     AppliedUpdates {
-        list_serial: identity::list_serial(paths, settings),
-        certificates_end: own.filter_map(|expiry| expiry.ends.ok()).min(),
+        list_serial: identity::newest_list_serial(paths, settings),
+        certificates_end: node_certificates.filter_map(|expiry| expiry.expires_at.ok()).min(),
     }
 }

@@ -26,7 +26,8 @@ const CLIENT_GAP: Duration = Duration::from_millis(20);
 /// The most nodes in one answer. Unhealthy nodes come first.
 const MAX_NODES: usize = 50;
 
-/// Serves the view socket. If it cannot be opened, the fleet process runs without it.
+/// Answers each client of the view socket with the fleet's state as JSON, which is cached for [`CACHE_LIFE`]. Returns
+/// only if the socket cannot be opened; the fleet process then runs without it.
 pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
     let listener = match listen(&paths) {
         Ok(listener) => listener,
@@ -39,7 +40,7 @@ pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
     loop {
         if let Ok((mut client, _)) = listener.accept().await {
             if clock::now() >= expires {
-                let view = tokio::time::timeout(READ_LIMIT, read_view(&paths, &settings, &mut fleet)).await;
+                let view = tokio::time::timeout(READ_LIMIT, read_view_json(&paths, &settings, &mut fleet)).await;
                 let view = view.unwrap_or_else(|_| Err(Failure::new("the fleet's etcd did not answer in time")));
                 answer = view.unwrap_or_else(|problem| json!({ "problem": problem.to_string() })).to_string();
                 expires = clock::now() + CACHE_LIFE;
@@ -59,7 +60,7 @@ fn listen(paths: &FleetPaths) -> std::io::Result<UnixListener> {
 }
 
 /// Reads the fleet view from etcd and builds the JSON answer. `fleet` keeps the connection between calls.
-async fn read_view(
+async fn read_view_json(
     paths: &FleetPaths,
     settings: &FleetSettings,
     fleet: &mut Option<FleetConnection>,

@@ -22,7 +22,10 @@ pub(crate) fn etcd_user_name(node: &str) -> String {
 
 macro_rules! auth {
     ($store:ident.$method:ident($message:expr)) => {
-        $store.client.call($message, |channel, request| async { AuthClient::new(channel).$method(request).await }).await
+        $store
+            .client
+            .call_with_failover($message, |channel, request| async { AuthClient::new(channel).$method(request).await })
+            .await
     };
 }
 
@@ -34,11 +37,11 @@ impl FleetStore {
         for node in nodes {
             let role = etcd_user_name(node);
             self.add_user(&role).await?;
-            let below = |path: &str| (self.full_key(path), prefix_end(&self.full_key(path)));
+            let range_below = |path: &str| (self.full_key(path), prefix_end(&self.full_key(path)));
             for (access, (key, range_end)) in [
-                (Access::Read, below("")),
-                (Access::Readwrite, below("shared/")),
-                (Access::Readwrite, below("records/")),
+                (Access::Read, range_below("")),
+                (Access::Readwrite, range_below("shared/")),
+                (Access::Readwrite, range_below("records/")),
                 (Access::Readwrite, (self.full_key(&format!("status/{node}")), Vec::new())),
             ] {
                 let permission = Some(Permission { access: access.into(), key: key.into(), range_end });
@@ -67,7 +70,7 @@ impl FleetStore {
     }
 
     /// Whether etcd restricts this credential, tested by reading a key outside the cluster's prefix.
-    pub(crate) async fn is_confined(&mut self) -> Result<bool, EtcdError> {
+    pub(crate) async fn is_access_restricted(&mut self) -> Result<bool, EtcdError> {
         match self.client.run_transaction(vec![get("/zeta-bft")]).await {
             Err(EtcdError::Refused { code: Code::PermissionDenied, .. }) => Ok(true),
             other => other.map(|_| false),

@@ -17,7 +17,7 @@ pub struct EtcdClient {
     endpoints: Vec<EtcdEndpoint>,
     credential: EtcdCredential,
     /// The index in `endpoints` of the member that gets the next request.
-    current: usize,
+    current_index: usize,
     channel: Option<Channel>,
 }
 
@@ -26,7 +26,7 @@ impl EtcdClient {
     /// must not be empty.
     pub fn new(endpoints: Vec<EtcdEndpoint>, credential: EtcdCredential) -> Self {
         let current = getrandom::u32().unwrap_or(0) as usize % endpoints.len();
-        Self { endpoints, credential, current, channel: None }
+        Self { endpoints, credential, current_index: current, channel: None }
     }
 
     pub(super) fn endpoints(&self) -> &[EtcdEndpoint] {
@@ -38,13 +38,13 @@ impl EtcdClient {
     }
 
     /// Switches to the next healthy member, unless the current one is healthy.
-    pub(super) fn prefer_healthy(&mut self, healthy: impl Fn(usize) -> bool) {
-        let mut indices = (self.current..self.endpoints.len()).chain(0..self.current);
-        if let Some(index) = indices.find(|index| healthy(*index))
-            && index != self.current
+    pub(super) fn prefer_healthy(&mut self, is_healthy_at_index: impl Fn(usize) -> bool) {
+        let mut indices = (self.current_index..self.endpoints.len()).chain(0..self.current_index);
+        if let Some(index) = indices.find(|index| is_healthy_at_index(*index))
+            && index != self.current_index
         {
             self.channel = None;
-            self.current = index;
+            self.current_index = index;
         }
     }
 
@@ -61,11 +61,11 @@ impl EtcdClient {
     /// Runs operations in one transaction, retrying on other members if needed. The operations must be safe to repeat.
     /// Reads are linearizable.
     pub(super) async fn run_transaction(&mut self, success: Vec<RequestOp>) -> Result<TxnResponse, EtcdError> {
-        self.call(TxnRequest { compare: Vec::new(), success }, send_txn).await
+        self.call_with_failover(TxnRequest { compare: Vec::new(), success }, send_txn).await
     }
 
     /// Sends `message` to each member in turn, until one answers.
-    pub(super) async fn call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+    pub(super) async fn call_with_failover<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &mut self,
         message: M,
         send: impl Fn(Channel, Request<M>) -> F,
@@ -91,7 +91,7 @@ impl EtcdClient {
         message: &M,
         send: &impl Fn(Channel, Request<M>) -> F,
     ) -> Result<T, EtcdError> {
-        let endpoint = &self.endpoints[self.current];
+        let endpoint = &self.endpoints[self.current_index];
         let attempt = async {
             let channel = match &self.channel {
                 Some(channel) => channel.clone(),
@@ -111,7 +111,7 @@ impl EtcdClient {
             answer.unwrap_or_else(|_| Err(unavailable_error(endpoint, format!("no answer within {REQUEST_LIMIT:?}"))));
         if let Err(EtcdError::Unavailable(_)) = answer {
             self.channel = None;
-            self.current = (self.current + 1) % self.endpoints.len();
+            self.current_index = (self.current_index + 1) % self.endpoints.len();
         }
         answer
     }
@@ -121,6 +121,8 @@ async fn send_txn(channel: Channel, request: Request<TxnRequest>) -> Result<Resp
     KvClient::new(channel).txn(request).await
 }
 
+/// Classifies a member's gRPC error. A rejected request is `Refused`. Everything else is `Unavailable`, so that the
+/// next member is tried.
 fn error_from_status(endpoint: &EtcdEndpoint, status: &Status) -> EtcdError {
     let message = untrusted::safe_line(status.message());
     match status.code() {
@@ -136,20 +138,22 @@ fn error_from_status(endpoint: &EtcdEndpoint, status: &Status) -> EtcdError {
 
 /// The exclusive end of the key range that starts with `prefix`, which must end with `/`.
 pub(super) fn prefix_end(prefix: &str) -> Vec<u8> {
+    // `0` is the character that follows `/` in ASCII.
     format!("{}0", prefix.trim_end_matches('/')).into_bytes()
 }
 
+/// The transaction operation that reads one key.
 pub(super) fn get(key: &str) -> RequestOp {
     range(key.into(), Vec::new(), 0)
 }
 
-/// Reads a range of keys. A `limit` of 0 means no limit.
+/// The transaction operation that reads the keys from `key` up to `range_end`. A `limit` of 0 means no limit.
 pub(super) fn range(key: Vec<u8>, range_end: Vec<u8>, limit: i64) -> RequestOp {
     RequestOp { request: Some(request_op::Request::Range(Range { key, range_end, limit, keys_only: false })) }
 }
 
-/// Reads a key's revision without its value.
-pub(super) fn revision_only(key: &str) -> RequestOp {
+/// The transaction operation that reads a key's revision without its value.
+pub(super) fn read_revision_op(key: &str) -> RequestOp {
     let range = Range { key: key.into(), keys_only: true, ..Range::default() };
     RequestOp { request: Some(request_op::Request::Range(range)) }
 }

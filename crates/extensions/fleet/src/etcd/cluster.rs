@@ -55,7 +55,7 @@ struct MemberProbe {
 impl FleetStore {
     /// Probes all etcd members concurrently, for at most `limit`, and switches the client to a healthy one. Returns
     /// their health and etcd's member list, which is empty if no healthy member supplied it.
-    pub async fn probe(&mut self, limit: Duration) -> (EtcdHealth, Vec<Member>) {
+    pub async fn probe_members(&mut self, limit: Duration) -> (EtcdHealth, Vec<Member>) {
         let mut tasks = tokio::task::JoinSet::new();
         for (index, client) in self.client.per_member_clients().into_iter().enumerate() {
             let key = self.full_key("shared/hold");
@@ -90,7 +90,7 @@ impl FleetStore {
     pub(crate) async fn remove_member(&mut self, peer_url: &EtcdEndpoint) -> Result<(), EtcdError> {
         let Some(id) = self.find_member_id(peer_url).await? else { return Ok(()) };
         let send = |channel, request| async { ClusterClient::new(channel).member_remove(request).await };
-        self.client.call(MemberId { id }, send).await.map(drop)
+        self.client.call_with_failover(MemberId { id }, send).await.map(drop)
     }
 
     /// Adds a member with this peer URL, unless there is one, and returns its id. Needs etcd's administrator
@@ -100,7 +100,7 @@ impl FleetStore {
             return Ok(id);
         }
         let send = |channel, request| async { ClusterClient::new(channel).member_add(request).await };
-        let added = self.client.call(NewMember { peer_urls: vec![peer_url.to_string()] }, send).await?;
+        let added = self.client.call_with_failover(NewMember { peer_urls: vec![peer_url.to_string()] }, send).await?;
         Ok(added.member.unwrap_or_default().id)
     }
 
@@ -132,7 +132,7 @@ async fn probe_member(mut client: EtcdClient, key: String, limit: Duration) -> M
     // etcd's CORRUPT alarm.
     let members = timeout_at(deadline, list_members(&mut client)).await.ok();
     let send = |channel, request| async { MaintenanceClient::new(channel).alarm(request).await };
-    let alarms = timeout_at(deadline, client.call(Nothing {}, send)).await.ok();
+    let alarms = timeout_at(deadline, client.call_with_failover(Nothing {}, send)).await.ok();
 
     let is_refused = matches!(members, Some(Err(EtcdError::Refused { .. })))
         || matches!(alarms, Some(Err(EtcdError::Refused { .. })));
@@ -146,14 +146,18 @@ async fn probe_member(mut client: EtcdClient, key: String, limit: Duration) -> M
 
 async fn linearizable_read(client: &mut EtcdClient, key: String) -> Result<(), EtcdError> {
     let range = Range { key: key.into(), keys_only: true, ..Range::default() };
-    client.call(range, |channel, request| async { KvClient::new(channel).range(request).await }).await.map(drop)
+    client
+        .call_with_failover(range, |channel, request| async { KvClient::new(channel).range(request).await })
+        .await
+        .map(drop)
 }
 
 async fn list_members(client: &mut EtcdClient) -> Result<Vec<Member>, EtcdError> {
     let send = |channel, request| async { ClusterClient::new(channel).member_list(request).await };
-    Ok(client.call(Nothing {}, send).await?.members)
+    Ok(client.call_with_failover(Nothing {}, send).await?.members)
 }
 
+/// The distinct kinds of the alarms that etcd has raised. The numbers are those of etcd's `AlarmType`; 0 is no alarm.
 fn alarm_kinds(alarms: &Alarms) -> Vec<Alarm> {
     let kind = |number: i32| match number {
         0 => None,

@@ -101,7 +101,7 @@ pub(super) fn out_of_space_error(endpoint: &EtcdEndpoint, message: &str) -> Etcd
 
 /// Opens a channel that does not reconnect after an error.
 pub(super) async fn connect(endpoint: &EtcdEndpoint, credential: &EtcdCredential) -> Result<Channel, EtcdError> {
-    let config = if endpoint.tls { Some(credential.load_tls_config()?) } else { None };
+    let config = if endpoint.uses_tls { Some(credential.load_tls_config()?) } else { None };
     let dial = async {
         let tcp = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         tcp.set_nodelay(true)?;

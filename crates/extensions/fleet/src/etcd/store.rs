@@ -12,7 +12,7 @@
 //! | `authority/certificates/NODE` | a client certificate in PEM | that node, after a change |
 
 use super::api::{Compare, KeyValue, TxnResponse};
-use super::client::{EtcdClient, delete, get, if_revision_is, if_value_is, prefix_end, put, range, revision_only};
+use super::client::{EtcdClient, delete, get, if_revision_is, if_value_is, prefix_end, put, range, read_revision_op};
 use super::connect::EtcdError;
 use crate::breaker::FailingNodes;
 use crate::enrolment::Enrolment;
@@ -44,16 +44,16 @@ pub struct StoredSwitch {
 
 /// A snapshot of the etcd keys under `shared/`: the fleet hold, the circuit breaker and the repair slots.
 #[derive(Clone, Debug, Default)]
-pub struct SharedState {
+pub struct SharedFleetState {
     pub revision: i64,
     pub hold: StoredSwitch,
     pub breaker: StoredSwitch,
     pub slots: Vec<HeldSlot>,
     /// The record of the last time that `zeta-bft fleet unlock` freed this node's repair slot by force.
-    pub unlock: Option<UnlockRecord>,
+    pub last_unlock: Option<UnlockRecord>,
     /// The etcd revision at which the node list or this node's certificate ([`PublishedUpdates`]) last changed; 0 if
     /// neither exists.
-    pub updated: i64,
+    pub update_revision: i64,
 }
 
 /// The node list and certificate published for one node, not yet verified.
@@ -91,18 +91,24 @@ impl FleetStore {
     }
 
     /// Reads the shared state, and in the same transaction publishes the node's `status` if one is given.
-    pub async fn publish_and_read(&mut self, node: &str, status: Option<Vec<u8>>) -> Result<SharedState, EtcdError> {
+    pub async fn publish_and_read(
+        &mut self,
+        node: &str,
+        status: Option<Vec<u8>>,
+    ) -> Result<SharedFleetState, EtcdError> {
         let prefix = self.full_key("shared/");
         let unlock_key = self.full_key(&format!("records/unlocked/{node}"));
         let mut ops = vec![range(prefix.clone().into(), prefix_end(&prefix), 0), get(&unlock_key)];
-        ops.extend([revision_only(&self.full_key(NODE_LIST_PATH)), revision_only(&self.certificate_key(node))]);
+        ops.extend([read_revision_op(&self.full_key(NODE_LIST_PATH)), read_revision_op(&self.certificate_key(node))]);
         if let Some(status) = status {
             ops.push(put(&self.full_key(&format!("status/{node}")), status));
         }
         let response = self.client.run_transaction(ops).await?;
 
-        let mut shared =
-            SharedState { revision: response.header.map_or(0, |header| header.revision), ..SharedState::default() };
+        let mut shared = SharedFleetState {
+            revision: response.header.map_or(0, |header| header.revision),
+            ..SharedFleetState::default()
+        };
         for KeyValue { key, mod_revision: revision, value } in entries(response) {
             let key = String::from_utf8_lossy(&key);
             match key.strip_prefix(&prefix) {
@@ -113,13 +119,15 @@ impl FleetStore {
                         shared.slots.push(HeldSlot { slot, revision, value });
                     }
                 }
-                None if key == unlock_key => shared.unlock = serde_json::from_slice(&value).ok(),
-                None => shared.updated = shared.updated.max(revision),
+                None if key == unlock_key => shared.last_unlock = serde_json::from_slice(&value).ok(),
+                // The remaining keys are the node list and this node's certificate.
+                None => shared.update_revision = shared.update_revision.max(revision),
             }
         }
         Ok(shared)
     }
 
+    /// Reads the signed node list and `node`'s client certificate, without verifying them.
     pub async fn read_updates(&mut self, node: &str) -> Result<PublishedUpdates, EtcdError> {
         let list = self.full_key(NODE_LIST_PATH);
         let mut updates = PublishedUpdates::default();
@@ -153,13 +161,14 @@ impl FleetStore {
     }
 
     /// Takes a repair slot, the fleet's permission to restart k3s. Returns `false` if the slot, the fleet-wide hold or
-    /// the circuit breaker has changed in etcd since `seen` was read.
+    /// the circuit breaker has changed in etcd since `seen` was read. `replaces` is the slot's expected content, or
+    /// `None` if the slot must be free.
     pub async fn take_slot(
         &mut self,
         slot: SlotId,
         replaces: Option<&HeldSlot>,
         claim: &SlotClaim,
-        seen: &SharedState,
+        seen: &SharedFleetState,
     ) -> Result<bool, EtcdError> {
         let key = self.slot_key(slot);
         let mut unchanged = match replaces {
@@ -206,7 +215,7 @@ impl FleetStore {
     }
 
     /// The k3s failures that the operator acknowledged with the latest `fleet resume`.
-    pub async fn read_acknowledged(&mut self) -> Result<FailingNodes, EtcdError> {
+    pub async fn read_acknowledged_failures(&mut self) -> Result<FailingNodes, EtcdError> {
         let response = self.client.run_transaction(vec![get(&self.full_key("records/acknowledged"))]).await?;
         Ok(entries(response).find_map(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default())
     }
@@ -227,7 +236,7 @@ impl FleetStore {
     }
 
     /// Reads all node statuses and summarises those with a valid signature.
-    pub async fn survey(&mut self, enrolment: &Enrolment) -> Result<FleetSurvey, EtcdError> {
+    pub async fn survey_nodes(&mut self, enrolment: &Enrolment) -> Result<FleetSurvey, EtcdError> {
         let mut survey = FleetSurvey::new(enrolment);
         let cluster = self.cluster.clone();
         let add = |node: &str, value: &[u8]| {

@@ -26,14 +26,14 @@ pub fn renewal_advice() -> String {
 pub struct CertificateExpiry {
     pub file: PathBuf,
     /// The expiry time in Unix seconds, or why the file cannot be used.
-    pub ends: Result<u64, String>,
+    pub expires_at: Result<u64, String>,
 }
 
 impl CertificateExpiry {
-    /// Returns a warning if the certificate has expired or expires within `days`.
-    pub fn expiry_warning(&self, days: u64, now: u64) -> Option<String> {
-        let ends = *self.ends.as_ref().ok()?;
-        match ends.checked_sub(now) {
+    /// Returns a warning if the certificate has expired or expires within `days`. An unreadable one gives none.
+    pub fn expiry_warning(&self, days: u64, now_unix_secs: u64) -> Option<String> {
+        let expires_at = *self.expires_at.as_ref().ok()?;
+        match expires_at.checked_sub(now_unix_secs) {
             None => Some(format!("{} has expired", self.file.display())),
             Some(left) if left < days * SECONDS_PER_DAY => {
                 Some(format!("{} expires in {} days", self.file.display(), left / SECONDS_PER_DAY))
@@ -44,18 +44,18 @@ impl CertificateExpiry {
 }
 
 /// Reads the expiry times of this node's etcd certificates. Empty if every endpoint is plain HTTP.
-pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<CertificateExpiry> {
-    if !settings.endpoints.iter().any(|endpoint| endpoint.tls) {
+pub fn read_certificate_expiries(paths: &FleetPaths, settings: &FleetSettings) -> Vec<CertificateExpiry> {
+    if !settings.endpoints.iter().any(|endpoint| endpoint.uses_tls) {
         return Vec::new();
     }
 
     let mut certificates =
-        vec![identity::client_certificate_path(paths, settings), paths.public_dir().join(CA_CERTIFICATE)];
-    let member_certificate = paths.public_dir().join(MEMBER_CERTIFICATE);
+        vec![identity::client_certificate_path(paths, settings), paths.public_config_dir().join(CA_CERTIFICATE)];
+    let member_certificate = paths.public_config_dir().join(MEMBER_CERTIFICATE);
     if member_certificate.exists() {
         certificates.push(member_certificate);
     }
-    certificates.into_iter().map(|file| CertificateExpiry { ends: read_expiry_time(&file), file }).collect()
+    certificates.into_iter().map(|file| CertificateExpiry { expires_at: read_expiry_time(&file), file }).collect()
 }
 
 /// Reads when the certificates in a PEM file expire, in Unix seconds.
@@ -72,7 +72,7 @@ fn read_expiry_time(file: &Path) -> Result<u64, String> {
 /// Checks certificate expiry once a minute.
 #[derive(Default)]
 pub(crate) struct ExpiryReminder {
-    check_at: Timestamp,
+    next_check_at: Timestamp,
     problem: Option<String>,
     /// Whether the last check could read every certificate. If not, the alert is not cleared, because an unreadable
     /// certificate may not have been renewed.
@@ -81,12 +81,16 @@ pub(crate) struct ExpiryReminder {
 
 impl ExpiryReminder {
     /// Raises or clears the certificate-expiry alert in a report to the warden.
-    pub(crate) fn update_report(&mut self, report: &mut FleetReport, read: impl FnOnce() -> Vec<CertificateExpiry>) {
+    pub(crate) fn update_report(
+        &mut self,
+        report: &mut FleetReport,
+        read_expiries: impl FnOnce() -> Vec<CertificateExpiry>,
+    ) {
         let now = clock::now();
-        if now >= self.check_at {
-            self.check_at = now + CHECK_EVERY;
-            let expiries = read();
-            self.all_readable = expiries.iter().all(|expiry| expiry.ends.is_ok());
+        if now >= self.next_check_at {
+            self.next_check_at = now + CHECK_EVERY;
+            let expiries = read_expiries();
+            self.all_readable = expiries.iter().all(|expiry| expiry.expires_at.is_ok());
             self.problem = expiries
                 .iter()
                 .find_map(|expiry| expiry.expiry_warning(PAGE_DAYS, clock::since_unix_epoch().as_secs()));

@@ -45,9 +45,9 @@ enum K3s {
 enum Phase {
     #[default]
     Idle,
-    Asked(GateStatus),
-    Read(GateStatus, Vec<HeldSlot>),
-    Sending(GateStatus, SlotStep, Timestamp),
+    Asked(FleetGateStatus),
+    Read(FleetGateStatus, Vec<HeldSlot>),
+    Sending(FleetGateStatus, SlotStep, Timestamp),
 }
 
 struct Node {
@@ -151,21 +151,27 @@ impl World {
 
         self.nodes[n].phase = match std::mem::take(&mut node.phase) {
             Phase::Idle => {
-                let gate = GateStatus {
+                let gate = FleetGateStatus {
                     at: self.now,
                     episode: EpisodeId(node.episode),
                     wants_slot: node.wants_slot(),
-                    acting: node.k3s == K3s::Acting,
+                    is_repairing: node.k3s == K3s::Acting,
                     last_restart: node.last_restart,
-                    healthy: node.k3s == K3s::Healthy,
+                    is_healthy: node.k3s == K3s::Healthy,
                 };
-                node.keeper.observe(&gate);
+                node.keeper.track_restart(&gate);
                 Phase::Asked(gate)
             }
             Phase::Asked(_) if fate == 0 => Phase::Idle,
             Phase::Asked(gate) => Phase::Read(gate, self.slots.values().cloned().collect()),
             Phase::Read(gate, slots) => {
-                let round = SlotRound { slots: &slots, unlock: None, may_restart: fate > 2, now_ms: 0, random };
+                let round = SlotStepInput {
+                    held_slots: &slots,
+                    unlock: None,
+                    may_restart: fate > 2,
+                    now_ms: 0,
+                    new_claim_id: random,
+                };
                 let step = node.keeper.step(&gate, round);
                 if fate > 4 || matches!(step, SlotStep::Take { .. }) {
                     node.on_disk = node.keeper.memory();
@@ -179,7 +185,7 @@ impl World {
         };
     }
 
-    fn send(&mut self, n: usize, gate: &GateStatus, step: SlotStep, sent_at: Timestamp, fate: usize) {
+    fn send(&mut self, n: usize, gate: &FleetGateStatus, step: SlotStep, sent_at: Timestamp, fate: usize) {
         match fate {
             _ if matches!(step, SlotStep::Nothing | SlotStep::Wait) => {}
             // The request is lost.
@@ -189,7 +195,7 @@ impl World {
             4 => drop(self.commit(&step)),
             _ => {
                 if self.commit(&step) && matches!(step, SlotStep::Take { for_restart: true, .. }) {
-                    let grant = self.nodes[n].keeper.grant(gate, sent_at);
+                    let grant = self.nodes[n].keeper.issue_grant(gate, sent_at);
                     self.nodes[n].grants.push(grant);
                 }
             }

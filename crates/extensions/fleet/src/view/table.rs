@@ -26,6 +26,7 @@ pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
     format!("{}\n\n{}\n{}", terminal.wrap_lines(&summary), terminal.table(&rows), terminal.wrap_lines(&remarks))
 }
 
+/// The cells of a node's row, in the order of [`HEADER`]. They are shortened and limited to printable ASCII.
 fn node_row(node: &NodeView) -> [String; 8] {
     let repair = node.last_repair.as_ref().map(|repair| {
         let ago = parse_unix_ms(&repair.at)

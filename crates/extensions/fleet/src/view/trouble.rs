@@ -1,7 +1,7 @@
 //! The fleet's problems, for `zeta-bft status` and the status page.
 
 use crate::connection::FleetConnection;
-use crate::members::{ALARM_ADVICE, JOIN_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
+use crate::members::{ALARM_ADVICE, JOIN_ADVICE, RESTRICTED_ADVICE, RESTRICTED_WARNING};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use crate::view::{FleetView, NodeView};
@@ -19,7 +19,7 @@ pub struct FleetProblem {
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
     /// The kind under which the warden also reports this problem, if it does. Used to avoid showing the problem twice.
-    pub listed_as: Option<ProblemKind>,
+    pub warden_problem_kind: Option<ProblemKind>,
 }
 
 /// Reads the fleet's problems; empty if the fleet is healthy. An error says why the fleet could not be checked.
@@ -31,20 +31,30 @@ pub async fn read_problems(
     let mut fleet = FleetConnection::open(paths, settings)
         .map_err(|_| "the fleet was not checked; run `zeta-bft fleet` as root")?;
     let why = match tokio::time::timeout(limit, FleetView::read(&mut fleet)).await {
-        Ok(Ok(view)) => return Ok(problems_in(&view, fleet.settings.node.as_str())),
+        Ok(Ok(view)) => return Ok(list_problems(&view, fleet.settings.node.as_str())),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
     let text = untrusted::safe_line(&format!("the fleet's etcd cannot be used: {why}"));
-    Ok(vec![FleetProblem { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(ProblemKind::Fleet) }])
+    Ok(vec![FleetProblem {
+        text,
+        since_ms: None,
+        next_step: UNREACHABLE_ADVICE,
+        warden_problem_kind: Some(ProblemKind::Fleet),
+    }])
 }
 
 /// Lists the problems that `view` shows: those of etcd, the circuit breaker, the hold, held slots and unhealthy nodes.
-fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
-    let mut troubles = Vec::new();
+fn list_problems(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
+    let mut problems = Vec::new();
     let mut add = |text: String, since: Option<&String>, next_step, listed_as| {
         let since_ms = since.and_then(|at| parse_unix_ms(at));
-        troubles.push(FleetProblem { text: untrusted::safe_line(&text), since_ms, next_step, listed_as });
+        problems.push(FleetProblem {
+            text: untrusted::safe_line(&text),
+            since_ms,
+            next_step,
+            warden_problem_kind: listed_as,
+        });
     };
 
     for alarm in view.etcd.active_alarms() {
@@ -55,7 +65,7 @@ fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
         add(member.describe(), None, member.advice(), listed_as);
     }
     if view.etcd.is_restricted {
-        add(RESTRICTED.to_owned(), None, RESTRICTED_ADVICE, None);
+        add(RESTRICTED_WARNING.to_owned(), None, RESTRICTED_ADVICE, None);
     }
 
     if let Some(breaker) = &view.breaker {
@@ -83,7 +93,7 @@ fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     for (next_step, nodes) in by_advice {
         add(format!("fleet nodes that are not healthy ({}): {}", nodes.len(), nodes.join(", ")), None, next_step, None);
     }
-    troubles
+    problems
 }
 
 /// Names the other nodes that have stopped reporting. They cannot say so on their own status pages.

@@ -25,13 +25,13 @@ impl HeldTicks {
     /// Finds the ticks that a hold on `subject` stops. A hold without a subject stops all ticks. Returns `None` if
     /// `plan` has no guard post or persona of that name.
     pub fn for_subject(plan: &PostsPlan, subject: Option<&str>) -> Option<Self> {
-        let posts: Vec<_> = (1..=plan.count).map(|post| layout::post_subject(post).to_string()).collect();
+        let posts: Vec<_> = (1..=plan.post_count).map(|post| layout::post_subject(post).to_string()).collect();
         let (names, description) = match subject.map(str::to_owned) {
             None => (posts, "all ticks on this node".to_owned()),
             Some(name) if posts.contains(&name) => (vec![name.clone()], format!("the ticks at {name}")),
             Some(name) => (vec![plan.persona(&name)?.name.clone()], format!("the ticks of {name} on every vendor")),
         };
-        Some(Self { post_count: plan.count, names, description })
+        Some(Self { post_count: plan.post_count, names, description })
     }
 
     pub fn notice_text(&self) -> String {
@@ -42,7 +42,7 @@ impl HeldTicks {
     /// early if the hold expires, and gives up with a warning after [`STOP_LIMIT`].
     pub fn wait_until_stopped(&self, paths: &Paths, hold_lasts: Option<Duration>) {
         let placed = clock::now();
-        while !status::all_posts_hold(paths, self.post_count, &self.names, placed) {
+        while !status::have_all_posts_applied_holds(paths, self.post_count, &self.names, placed) {
             let waited = clock::now().saturating_since(placed);
             if hold_lasts.is_some_and(|lasts| waited >= lasts) {
                 return;
@@ -59,29 +59,32 @@ impl HeldTicks {
 
 /// Returns `name` if it is a persona without a wrapper or agent of its own. The warden does not know such personas, so
 /// their holds are stored in files.
-pub fn persona_without_member<'a>(plan: Option<&'a PostsPlan>, name: Option<&str>) -> Option<&'a str> {
+pub fn persona_without_wrapper<'a>(plan: Option<&'a PostsPlan>, name: Option<&str>) -> Option<&'a str> {
     let persona = plan?.persona(name?)?;
     persona.vendor.is_none().then_some(persona.name.as_str())
 }
 
-/// Writes the hold file of a persona that has no member. A timed hold does not replace one that lasts longer.
+/// Writes the hold file of a persona without a wrapper of its own, and prints when the hold ends.
+///
+/// A timed hold does not replace one that lasts longer.
 pub fn hold_persona(paths: &Paths, persona: &str, for_seconds: Option<u64>, reason: &str) -> Result<ExitCode, Failure> {
     let until = for_seconds.map(|seconds| clock::unix_ms().saturating_add(seconds.saturating_mul(1000)));
-    if until.is_some_and(|until| holds::is_held(paths, persona, until)) {
+    let has_longer_hold = until.is_some_and(|until| holds::is_held(paths, persona, until));
+    if has_longer_hold {
         let end = holds::read(paths, persona, clock::unix_ms()).and_then(|hold| hold.until_ms);
-        say!("{persona} is held until {}. An earlier, longer hold stays", end_text(end));
+        say!("{persona} is held until {}. An earlier, longer hold stays", hold_end_text(end));
         return Ok(ExitCode::SUCCESS);
     }
 
-    let message = format!("{persona} is held until {}", end_text(until));
-    report_result(paths, holds::place(paths, persona, until, reason), &message)
+    let message = format!("{persona} is held until {}", hold_end_text(until));
+    report_result(paths, holds::place_hold(paths, persona, until, reason), &message)
 }
 
-fn end_text(until_ms: Option<u64>) -> String {
+fn hold_end_text(until_ms: Option<u64>) -> String {
     until_ms.map_or_else(|| "released".to_owned(), format_time)
 }
 
-/// Removes the hold file of a persona that has no member, and prints which hold that ended.
+/// Removes the hold file of a persona without a wrapper of its own, and prints which hold that ended.
 ///
 /// The message names no user: a hold file records none, because only its directory's owner can write one.
 pub fn release_persona(paths: &Paths, persona: &str) -> Result<ExitCode, Failure> {

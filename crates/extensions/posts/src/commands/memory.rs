@@ -6,7 +6,7 @@ use crate::memory::history::{MemoryHistory, MemoryVersion};
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::output::{json_line, plain, print};
+use zeta_bft_cli::output::{json_line, print, replace_controls};
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -67,7 +67,13 @@ pub fn run(
         let row = |version: &MemoryVersion| {
             let files = version.files.len().to_string();
             let bytes = bytes(version).to_string();
-            [version.number.to_string(), format_time(version.at_ms), plain(&version.written_by), files, bytes]
+            [
+                version.number.to_string(),
+                format_time(version.at_ms),
+                replace_controls(&version.written_by),
+                files,
+                bytes,
+            ]
         };
         let header = ["VERSION", "TIME", "WRITTEN BY", "FILES", "BYTES"].map(str::to_owned);
         let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).map(Vec::from).collect();
@@ -82,5 +88,5 @@ fn render_files(version: &MemoryVersion) -> String {
     let lines = version.files.iter().flat_map(|(path, text)| {
         [format!("==> {path} <==")].into_iter().chain(text.lines().map(|line| line.replace('\t', "    ")))
     });
-    lines.map(|line| plain(&line) + "\n").collect()
+    lines.map(|line| replace_controls(&line) + "\n").collect()
 }

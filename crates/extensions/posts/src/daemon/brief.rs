@@ -1,6 +1,6 @@
 //! Writes the brief of a guard post's tick: its incident, the state of the persona's memory, and the node's faults.
 
-use super::PostConfig;
+use super::GuardPostConfig;
 use crate::memory::history::MemoryVersion;
 use crate::memory::is_conflict_copy;
 use crate::state::TickClaim;
@@ -14,7 +14,7 @@ pub(super) const MAX_BYTES: usize = 40 * 1024;
 
 /// Builds the text of the brief for the tick that `claim` reserves, cut to [`MAX_BYTES`].
 pub(super) async fn compose(
-    config: &PostConfig,
+    config: &GuardPostConfig,
     claim: &TickClaim,
     view: Option<Arc<QuorumView>>,
     memory: &MemoryVersion,

@@ -1,9 +1,9 @@
 //! One gRPC call from a guard post to a wrapper: sends the tick, and shows its output in the post's log.
 
-use super::{PostConfig, brief};
+use super::{GuardPostConfig, brief};
 use crate::layout;
 use crate::memory::history::MemoryHistory;
-use crate::memory::{MAX_HANDED_BYTES, files_for_tick};
+use crate::memory::{MAX_TICK_MEMORY_BYTES, files_for_tick};
 use crate::plan::Tier;
 use crate::state::{PostsState, TickClaim};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::StandardStream;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::{UnixConnectError, connect_quietly};
+use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_rare_pings};
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
@@ -28,26 +28,27 @@ const MAX_TOKEN_BYTES: usize = 8 * 1024;
 /// The most bytes in a request for the names that identify the tick and the earlier ticks whose results must be kept.
 const MAX_NAME_BYTES: usize = 2 * 1024;
 const _: () = assert!(
-    MAX_HANDED_BYTES + brief::MAX_BYTES + MAX_TOKEN_BYTES + MAX_NAME_BYTES <= MAX_MESSAGE,
+    MAX_TICK_MEMORY_BYTES + brief::MAX_BYTES + MAX_TOKEN_BYTES + MAX_NAME_BYTES <= MAX_MESSAGE,
     "a tick's request must fit"
 );
 
 #[derive(Debug)]
-pub(super) enum CallEnd {
+pub(super) enum WrapperCallOutcome {
     /// The tick has certainly not started, and never will.
     NotStarted(String),
     /// The tick ended or the connection closed.
     Closed,
 }
 
+/// A guard post's request to a wrapper to run one reserved tick.
 pub(super) struct WrapperCall {
-    config: Arc<PostConfig>,
+    config: Arc<GuardPostConfig>,
     claim: TickClaim,
     needs_result: bool,
     cost_left_micros: Option<u64>,
-    view: Option<Arc<QuorumView>>,
+    warden_view: Option<Arc<QuorumView>>,
     /// The IDs of earlier ticks whose results the wrapper must keep, because they have not been collected yet.
-    keep: Vec<String>,
+    uncollected_tick_ids: Vec<String>,
     memory_notes: Vec<String>,
 }
 
@@ -57,26 +58,40 @@ pub(super) async fn connect_to_wrapper(
 ) -> Result<HostServiceClient<Channel>, UnixConnectError> {
     // Send keep-alive pings only rarely. Otherwise a wrapper that answers a few seconds late would lose the connection,
     // which kills its running tick.
-    let channel = connect_quietly(&paths.wrapper_socket(member)).await?.channel;
+    let channel = connect_with_rare_pings(&paths.wrapper_socket(member)).await?.channel;
     Ok(HostServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
 impl WrapperCall {
-    pub fn new(config: Arc<PostConfig>, claim: TickClaim, state: &PostsState, view: Option<Arc<QuorumView>>) -> Self {
+    /// Gathers from `state` what the request for the tick `claim` needs. Nothing is sent yet.
+    pub fn new(
+        config: Arc<GuardPostConfig>,
+        claim: TickClaim,
+        state: &PostsState,
+        view: Option<Arc<QuorumView>>,
+    ) -> Self {
         let stranded = state.stranded.iter().filter(|other| other.placement.member == claim.placement.member);
-        let keep = stranded.map(|other| other.instance.clone()).collect();
+        let uncollected_ids = stranded.map(|other| other.instance.clone()).collect();
         let memory_notes =
             state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
         let cost_left_micros = state.usage.cost_left(&config.posts.plan, &claim.persona, &claim.placement);
         let needs_result = needs_result(&claim, state);
-        Self { config, needs_result, cost_left_micros, claim, view, keep, memory_notes }
+        Self {
+            config,
+            needs_result,
+            cost_left_micros,
+            claim,
+            warden_view: view,
+            uncollected_tick_ids: uncollected_ids,
+            memory_notes,
+        }
     }
 
     /// Sends the tick to its wrapper, and relays the tick's output until the stream ends.
-    pub async fn run(self) -> CallEnd {
+    pub async fn run(self) -> WrapperCallOutcome {
         let (mut client, request) = match self.prepare().await {
             Ok(prepared) => prepared,
-            Err(error) => return CallEnd::NotStarted(error.to_string()),
+            Err(error) => return WrapperCallOutcome::NotStarted(error.to_string()),
         };
 
         let request = older_peers::request_with_headers(request).map(tokio_stream::once);
@@ -86,9 +101,9 @@ impl WrapperCall {
             Err(status) => {
                 return match status.code() {
                     Code::FailedPrecondition | Code::PermissionDenied => {
-                        CallEnd::NotStarted(untrusted::safe_line(status.message()))
+                        WrapperCallOutcome::NotStarted(untrusted::safe_line(status.message()))
                     }
-                    _ => CallEnd::Closed,
+                    _ => WrapperCallOutcome::Closed,
                 };
             }
         };
@@ -106,11 +121,11 @@ impl WrapperCall {
                 let sink = if line.stderr { StandardStream::Stderr } else { StandardStream::Stdout };
                 self.config
                     .relay
-                    .pass(sink, untrusted::strip_controls(&String::from_utf8_lossy(&line.text)).into_bytes())
+                    .queue_line(sink, untrusted::strip_controls(&String::from_utf8_lossy(&line.text)).into_bytes())
                     .await;
             }
         }
-        CallEnd::Closed
+        WrapperCallOutcome::Closed
     }
 
     /// Builds the tick's request, connects to the wrapper and checks that it answers.
@@ -134,10 +149,10 @@ impl WrapperCall {
                 tier: claim.placement.tier.map(|tier| tier.as_str().to_owned()),
             }),
             start_by_ns: claim.start_by.nanos,
-            brief: brief::compose(&self.config, claim, self.view.clone(), &memory, &self.memory_notes).await,
+            brief: brief::compose(&self.config, claim, self.warden_view.clone(), &memory, &self.memory_notes).await,
             memory: memory.files.into_iter().collect(),
             token: self.read_token(),
-            keep: self.keep.clone(),
+            keep: self.uncollected_tick_ids.clone(),
             needs_result: self.needs_result,
             cost_left_micros: self.cost_left_micros,
         };
@@ -159,7 +174,7 @@ impl WrapperCall {
     /// unreadable; the tick then runs without a token.
     fn read_token(&self) -> Option<String> {
         let persona = &self.claim.persona;
-        let file = &self.config.posts.profiles.get(persona)?.token_for(&self.claim.placement.model_line)?.file;
+        let file = &self.config.posts.profiles.get(persona)?.token_for_vendor(&self.claim.placement.model_line)?.file;
 
         let error = match files::read_text(file, MAX_TOKEN_BYTES as u64) {
             Ok(text) if !text.contains('\0') => return Some(text.trim().to_owned()),
@@ -171,7 +186,8 @@ impl WrapperCall {
     }
 }
 
-/// Whether the posts wait for the tick's result: a diagnosis, or proof that a vendor or a repaired wrapper works.
+/// Whether the posts depend on this tick's result: it diagnoses an incident, or it tests a vendor or a wrapper that has
+/// failed, was repaired or has yet to succeed.
 fn needs_result(claim: &TickClaim, state: &PostsState) -> bool {
     if claim.trial || claim.incident.is_some() {
         return true;
@@ -179,6 +195,6 @@ fn needs_result(claim: &TickClaim, state: &PostsState) -> bool {
     let Some(entry) = state.personas.get(&claim.persona) else { return true };
 
     let has_untested_repair = claim.repair.is_some() && claim.repair != entry.tested_repair;
-    let has_cooldown = entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement));
+    let has_cooldown = entry.cooldowns.iter().any(|cooldown| cooldown.applies_to_placement(&claim.placement));
     entry.last_ok != Some(true) || has_untested_repair || has_cooldown
 }

@@ -37,10 +37,11 @@ impl FrozenWrappers {
     }
 
     fn record_answer(&mut self, answer: Option<(String, bool)>) {
-        match answer {
-            Some((name, true)) => _ = self.names.insert(name),
-            Some((name, false)) => _ = self.names.remove(&name),
-            None => {}
+        let Some((name, is_frozen)) = answer else { return };
+        if is_frozen {
+            self.names.insert(name);
+        } else {
+            self.names.remove(&name);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Gathers the scheduler's [`SchedulerFacts`] from systemd, the warden and the other posts' heartbeats.
 
-use super::PostConfig;
+use super::GuardPostConfig;
 use super::frozen::FrozenWrappers;
-use super::warden::{ViewQuery, follow_warden};
-use crate::facts::{ALL_SUBJECTS, CommitteeReport, PauseReason, SchedulerFacts, SpentLadder, WardenOrders};
+use super::warden::{WardenViewQuery, follow_warden};
+use crate::facts::{ALL_SUBJECTS, PauseReason, SchedulerFacts, UnrepairableSubject, WardenHealthReport, WardenOrders};
 use crate::plan::millis;
 use crate::{holds, status};
 use std::collections::BTreeMap;
@@ -41,25 +41,25 @@ type UnitStates = BTreeMap<String, UnitState>;
 
 pub(super) struct FactsObserver<B> {
     pub backend: Arc<B>,
-    config: Arc<PostConfig>,
+    config: Arc<GuardPostConfig>,
     units: watch::Receiver<UnitStates>,
-    query: ViewQuery,
+    warden_query: WardenViewQuery,
     /// Wakes whenever the warden announces a change. Its value says whether this guard post is currently subscribed to
     /// those announcements.
     announcements: watch::Receiver<bool>,
     /// Whether the warden has announced a change since `report` was last requested.
-    is_outdated: bool,
-    asked_at: Timestamp,
+    is_report_outdated: bool,
+    report_asked_at: Timestamp,
     /// When this guard post started waiting for the warden's first report. `None` once the report has arrived.
     unanswered_since: Option<Timestamp>,
-    report: Option<(Arc<QuorumView>, CommitteeReport)>,
+    report: Option<(Arc<QuorumView>, WardenHealthReport)>,
     failing_since: BTreeMap<String, Timestamp>,
     frozen: FrozenWrappers,
     frozen_read_at: Timestamp,
 }
 
 impl<B: Backend> FactsObserver<B> {
-    pub fn new(config: Arc<PostConfig>, backend: B) -> Self {
+    pub fn new(config: Arc<GuardPostConfig>, backend: B) -> Self {
         let (sender, units) = watch::channel(UnitStates::new());
         tokio::spawn(follow_units(backend.watch(), sender));
         let (sender, announcements) = watch::channel(false);
@@ -68,10 +68,10 @@ impl<B: Backend> FactsObserver<B> {
             backend: Arc::new(backend),
             config,
             units,
-            query: ViewQuery::default(),
+            warden_query: WardenViewQuery::default(),
             announcements,
-            is_outdated: true,
-            asked_at: Timestamp::ZERO,
+            is_report_outdated: true,
+            report_asked_at: Timestamp::ZERO,
             unanswered_since: Some(clock::now()),
             report: None,
             failing_since: BTreeMap::new(),
@@ -81,10 +81,10 @@ impl<B: Backend> FactsObserver<B> {
     }
 
     /// Waits until a unit or the warden's view changes.
-    pub async fn changed(&mut self) {
+    pub async fn wait_for_change(&mut self) {
         tokio::select! {
             Ok(()) = self.units.changed() => {}
-            Ok(()) = self.announcements.changed(), if !self.is_outdated => self.is_outdated = true,
+            Ok(()) = self.announcements.changed(), if !self.is_report_outdated => self.is_report_outdated = true,
             else => std::future::pending().await,
         }
     }
@@ -93,14 +93,15 @@ impl<B: Backend> FactsObserver<B> {
     fn is_report_current(&self) -> bool {
         // Keep polling while a wrapper is failing but is not yet in `committee.broken`. It must be added there after
         // `LASTING_FAILURE`, and the warden announces nothing when that time is up.
-        let is_settled = |(_, committee): &(_, CommitteeReport)| {
+        let is_settled = |(_, committee): &(_, WardenHealthReport)| {
             self.failing_since.keys().all(|name| committee.broken.contains(name))
         };
-        !self.is_outdated
-            && !self.query.is_pending()
-            && *self.announcements.borrow()
+        let is_subscribed = *self.announcements.borrow();
+        !self.is_report_outdated
+            && !self.warden_query.is_pending()
+            && is_subscribed
             && self.report.as_ref().is_some_and(is_settled)
-            && clock::now().saturating_since(self.asked_at) < REPORT_CACHE_LIFE
+            && clock::now().saturating_since(self.report_asked_at) < REPORT_CACHE_LIFE
     }
 
     /// The warden's latest status report, or `None` if the warden is not answering.
@@ -125,15 +126,15 @@ impl<B: Backend> FactsObserver<B> {
             self.refresh_frozen().await;
         }
 
-        let is_too_old = clock::now().saturating_since(self.asked_at) >= max_age;
+        let is_too_old = clock::now().saturating_since(self.report_asked_at) >= max_age;
         if max_age.is_zero() || (is_too_old && !self.is_report_current()) {
             self.refresh_report(max_age.is_zero()).await;
         }
 
-        let PostConfig { number, paths, posts, .. } = &*self.config;
-        let others = status::live_posts(paths, posts.plan.count).into_iter().map(|(post, _)| post);
+        let GuardPostConfig { number, paths, posts, .. } = &*self.config;
+        let others = status::live_posts(paths, posts.plan.post_count).into_iter().map(|(post, _)| post);
         let mut facts = SchedulerFacts {
-            now: clock::unix_ms(),
+            now_ms: clock::unix_ms(),
             live_posts: others.chain([*number]).collect(),
             committee: self.report.as_ref().map(|(_, committee)| committee.clone()),
             ..SchedulerFacts::default()
@@ -143,26 +144,31 @@ impl<B: Backend> FactsObserver<B> {
         for persona in &posts.plan.personas {
             let name = &persona.name;
             let reading = units.get(name).map(|unit| classify_unit(unit, ExitZero::Operator, clock::now()));
-            let pause = match reading {
-                _ if persona.vendor.is_none() => holds::is_held(paths, name, facts.now).then_some(PauseReason::Held),
-                _ if self.frozen.contains(name) => Some(PauseReason::Stopped),
-                None => Some(PauseReason::Unseen),
-                Some(UnitReading::Operator(_)) => Some(PauseReason::Stopped),
-                Some(_) => None,
+            let has_own_wrapper = persona.vendor.is_some();
+            let pause = if !has_own_wrapper {
+                holds::is_held(paths, name, facts.now_ms).then_some(PauseReason::Held)
+            } else if self.frozen.contains(name) {
+                Some(PauseReason::Stopped)
+            } else {
+                match reading {
+                    None => Some(PauseReason::UnitStateUnknown),
+                    Some(UnitReading::Operator(_)) => Some(PauseReason::Stopped),
+                    Some(_) => None,
+                }
             };
             if let Some(pause) = pause {
                 facts.paused.insert(name.clone(), pause);
             }
             if reading == Some(UnitReading::Running) {
-                facts.running.insert(name.clone());
+                facts.running_wrappers.insert(name.clone());
             }
 
             if let Some(active_since) = units.get(name).and_then(|unit| unit.active_since) {
                 let uptime = clock::now().saturating_since(active_since);
-                facts.started.insert(name.clone(), facts.now.saturating_sub(millis(uptime)));
+                facts.wrapper_started_at.insert(name.clone(), facts.now_ms.saturating_sub(millis(uptime)));
             }
             if let Some(released_at) = holds::released_at(paths, name) {
-                facts.released.insert(name.clone(), released_at);
+                facts.released_at.insert(name.clone(), released_at);
             }
         }
 
@@ -171,11 +177,11 @@ impl<B: Backend> FactsObserver<B> {
 
     /// Asks the warden for its report, and waits up to [`ANSWER_WAIT`] for it.
     async fn refresh_report(&mut self, is_before_tick: bool) {
-        if self.query.start(&self.config.paths) {
+        if self.warden_query.start_unless_pending(&self.config.paths) {
             self.announcements.mark_unchanged();
-            self.is_outdated = false;
+            self.is_report_outdated = false;
         }
-        let view = self.query.await_answer(ANSWER_WAIT).await;
+        let view = self.warden_query.await_answer(ANSWER_WAIT).await;
 
         // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier stay
         // in force.
@@ -188,13 +194,13 @@ impl<B: Backend> FactsObserver<B> {
         }
 
         // Keep the previous report while the warden may still answer.
-        if !self.query.is_pending() {
+        if !self.warden_query.is_pending() {
             self.report = view.map(|(view, seen_at)| {
                 let committee = self.committee_from_view(&view, seen_at);
                 (Arc::new(view), committee)
             });
         }
-        self.asked_at = clock::now();
+        self.report_asked_at = clock::now();
         if self.report.is_some() {
             self.unanswered_since = None;
         }
@@ -204,7 +210,7 @@ impl<B: Backend> FactsObserver<B> {
     /// up`, which cannot freeze units.
     async fn refresh_frozen(&mut self) {
         self.frozen_read_at = clock::now();
-        let PostConfig { paths, posts, .. } = &*self.config;
+        let GuardPostConfig { paths, posts, .. } = &*self.config;
         if ServiceManager::for_paths(paths) != ServiceManager::Systemd {
             return;
         }
@@ -221,8 +227,9 @@ impl<B: Backend> FactsObserver<B> {
         self.frozen.update(ANSWER_WAIT, queries).await;
     }
 
-    /// Extracts what the scheduler needs from the warden's `view`, requested at `seen_at` (Unix milliseconds).
-    fn committee_from_view(&mut self, view: &QuorumView, seen_at: u64) -> CommitteeReport {
+    /// Extracts what the scheduler needs from the warden's `view`, requested at `seen_at` (Unix milliseconds): the
+    /// holds and quarantines, the subjects with no repair step left, and which wrappers are broken, repaired or up.
+    fn committee_from_view(&mut self, view: &QuorumView, seen_at: u64) -> WardenHealthReport {
         // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
         // ticks.
         let holds = view.holds.iter().filter(|hold| HoldOwner::decode(hold.uid) != HoldOwner::Fleet);
@@ -232,13 +239,13 @@ impl<B: Backend> FactsObserver<B> {
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
         let orders = WardenOrders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };
 
-        let mut committee = CommitteeReport { orders, ..CommitteeReport::default() };
+        let mut committee = WardenHealthReport { orders, ..WardenHealthReport::default() };
         for subject in &view.subjects {
             let name = &subject.name;
             if is_held_by(subject, HeldBy::Ladder) {
                 let episode = subject.episode.clone();
                 let vendor = subject.vendor.clone();
-                committee.spent.push(SpentLadder { subject: name.clone(), episode, vendor });
+                committee.unrepairable.push(UnrepairableSubject { subject: name.clone(), episode, vendor });
             }
 
             if self.config.posts.plan.persona(name).is_none() {
@@ -247,11 +254,11 @@ impl<B: Backend> FactsObserver<B> {
             let repair = untested_repair_id(subject);
             let awaits_tick = repair.is_some();
             if let Some(repair) = repair {
-                committee.repairs.insert(name.clone(), repair);
+                committee.untested_repairs.insert(name.clone(), repair);
             }
 
             let assessment = assess(view, subject);
-            if self.check_broken(name, &assessment) || awaits_tick {
+            if self.update_and_check_broken(name, &assessment) || awaits_tick {
                 committee.broken.insert(name.clone());
             } else if assessment.health == Health::Ok || assessment.first_tick == Some(FirstTick::Running) {
                 committee.up.insert(name.clone());
@@ -264,7 +271,7 @@ impl<B: Backend> FactsObserver<B> {
     /// Whether personas should fail over from the wrapper `member`, because a quorum of agents report it as failing.
     /// Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`]. A unit suspended with `systemctl
     /// freeze` never counts. Also records since when the wrapper has been failing.
-    fn check_broken(&mut self, member: &str, assessment: &HealthAssessment) -> bool {
+    fn update_and_check_broken(&mut self, member: &str, assessment: &HealthAssessment) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let now = clock::now();
         let is_failing = assessment.health == Health::Failing || assessment.awaits_cli();

@@ -37,7 +37,7 @@ const MAX_DIAGNOSIS_LINES: usize = 40;
 impl<B: Backend> GuardPost<B> {
     /// Collects the results of the reserved ticks that no live post is running, and releases those that are proven to
     /// be over. Also continues the rebuild of a lost state file. Returns the new state.
-    pub(super) async fn settle_ticks(
+    pub(super) async fn collect_finished_ticks(
         &mut self,
         facts: &SchedulerFacts,
         mut state: PostsState,
@@ -47,12 +47,14 @@ impl<B: Backend> GuardPost<B> {
         }
 
         let is_unattended = |claim: &&TickClaim| {
-            let is_active = self.active.as_ref().is_some_and(|active| active.instance == claim.instance);
+            let is_active = self.active_claim.as_ref().is_some_and(|active| active.instance == claim.instance);
             !is_active && (claim.post == self.config.number || !facts.live_posts.contains(&claim.post))
         };
-        let unattended: Vec<_> = state.claims().filter(is_unattended).cloned().collect();
-        let stranded = state.stranded.iter().find(|claim| facts.running.contains(&claim.placement.member)).cloned();
+        let unattended: Vec<_> = state.running_claims().filter(is_unattended).cloned().collect();
+        let stranded =
+            state.stranded.iter().find(|claim| facts.running_wrappers.contains(&claim.placement.member)).cloned();
 
+        // A stranded tick is one whose wrapper died. Its memory changes can be fetched once that wrapper runs again.
         let unattended = unattended.into_iter().map(|claim| (claim, false));
         for (claim, is_stranded) in unattended.chain(stranded.map(|claim| (claim, true))) {
             // Check the tick's start deadline before asking the wrapper. If the wrapper then does not know the tick,
@@ -89,7 +91,7 @@ impl<B: Backend> GuardPost<B> {
     }
 
     /// Saves the tick's changes to the persona's memory files, then releases the tick's reservation. If this guard post
-    /// dies in between, another one repeats both steps.
+    /// dies in between, another one repeats both steps. `is_late` means that the wrapper was down in the meantime.
     async fn record_result(
         &self,
         facts: &SchedulerFacts,
@@ -143,7 +145,8 @@ impl<B: Backend> GuardPost<B> {
             let running = answer.running;
             let claim = self.rebuild_claim(&member, answer);
             let ask_after = rebuild.ask_after.clone();
-            let adopt = self.shared.update(facts, move |_, state| {
+            let record_answer = self.shared.update(facts, move |_, state| {
+                // Do nothing if this rebuild has ended, or if another one has replaced it.
                 let Some(rebuild) = state.rebuild.as_mut().filter(|found| found.ask_after == ask_after) else { return };
                 let was_unasked = rebuild.unasked.remove(&member);
                 state.rebuild.take_if(|rebuild| rebuild.unasked.is_empty());
@@ -158,7 +161,7 @@ impl<B: Backend> GuardPost<B> {
                     _ => state.stranded.push(claim),
                 }
             });
-            state = adopt.await?.0;
+            state = record_answer.await?.0;
         }
 
         Ok(state)
@@ -206,7 +209,8 @@ impl<B: Backend> GuardPost<B> {
         tokio::time::timeout(ANSWER_LIMIT, ask).await.ok()?
     }
 
-    /// Whether the wrapper of `member` and all processes of its ticks have exited.
+    /// Whether the wrapper of `member` and all processes of its ticks have exited. `instance` is the ID of the tick in
+    /// question, if it is known.
     async fn is_wrapper_gone(&self, member: &str, instance: Option<&str>) -> bool {
         // This wrapper was removed from the configuration, so there is no unit to query. The wrapper did not answer
         // either, so treat it as gone.
@@ -250,9 +254,9 @@ fn sanitise_result(result: &HostedResult, pace: TickPace, wants_diagnosis: bool)
     let lines = diagnosis.lines().filter(|line| !line.trim().is_empty());
 
     TickResult {
-        reading: TickClassification { fault, reason, resume_at: result.resume_at },
+        classification: TickClassification { fault, reason, resume_at: result.resume_at },
         error: result.error_line.as_deref().map(untrusted::safe_line),
-        used: UsageCounts { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
+        usage: UsageCounts { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
         pace,
         diagnosis: lines.flat_map(wrap_paragraph).take(MAX_DIAGNOSIS_LINES).collect(),
     }
@@ -275,15 +279,15 @@ fn log_outcome(claim: &TickClaim, outcome: &TickOutcome, notes: &[String]) {
     let TickClaim { persona, instance, placement, .. } = claim;
     let model_line = &placement.model_line;
     match outcome {
-        TickOutcome::Ended(TickResult { reading: TickClassification { fault: None, .. }, pace, .. })
-            if pace.skipped =>
+        TickOutcome::Ended(TickResult { classification: TickClassification { fault: None, .. }, pace, .. })
+            if pace.was_skipped =>
         {
             tracing::info!(persona, model_line, instance, "tick skipped");
         }
-        TickOutcome::Ended(TickResult { reading: TickClassification { fault: None, .. }, .. }) => {
+        TickOutcome::Ended(TickResult { classification: TickClassification { fault: None, .. }, .. }) => {
             tracing::info!(persona, model_line, instance, "tick succeeded");
         }
-        TickOutcome::Ended(TickResult { reading, error, .. }) => {
+        TickOutcome::Ended(TickResult { classification: reading, error, .. }) => {
             tracing::warn!(persona, model_line, instance, reason = reading.reason.as_str(), error, "tick failed");
         }
         TickOutcome::Interrupted | TickOutcome::NotStarted => {

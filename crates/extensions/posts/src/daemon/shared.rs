@@ -16,13 +16,21 @@ use zeta_bft_host::paths::Paths;
 /// A tick must start within this time after the scheduler has reserved it.
 const START_WINDOW: Duration = Duration::from_secs(5);
 
+/// The posts' shared state, brought up to date in memory.
+pub(super) struct RefreshedState {
+    pub state: PostsState,
+    /// Whether `state` differs from the saved file.
+    pub is_unsaved: bool,
+}
+
+/// Reads and updates the state file that all guard posts share.
 #[derive(Clone, Debug)]
 pub(super) struct SharedStateAccess {
     store: StateStore,
     config: Arc<PostsConfig>,
-    boot: String,
+    boot_id: String,
     /// The last seen holds and quarantines. Used if the state file is lost while the warden is down.
-    orders: Arc<Mutex<WardenOrders>>,
+    last_seen_orders: Arc<Mutex<WardenOrders>>,
 }
 
 impl SharedStateAccess {
@@ -30,29 +38,28 @@ impl SharedStateAccess {
         Ok(Self {
             store: StateStore::new(layout::state_dir(paths)),
             config,
-            boot: clock::boot_id()?.to_string(),
-            orders: Arc::default(),
+            boot_id: clock::boot_id()?.to_string(),
+            last_seen_orders: Arc::default(),
         })
     }
 
     /// The current moment, in the form that a [`BootDeadline`] is compared with.
     pub fn now(&self) -> BootDeadline {
-        BootDeadline { boot: self.boot.clone(), nanos: clock::now().as_nanos() }
+        BootDeadline { boot: self.boot_id.clone(), nanos: clock::now().as_nanos() }
     }
 
     /// The time by which a tick that is reserved now must have started.
     pub fn start_deadline(&self) -> BootDeadline {
-        BootDeadline { boot: self.boot.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
+        BootDeadline { boot: self.boot_id.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
     }
 
-    /// Loads the guard posts' shared state and applies [`Scheduler::refresh`]. Returns the result, and whether it
-    /// differs from the saved file.
-    pub fn read(&self, facts: &SchedulerFacts) -> io::Result<(PostsState, bool)> {
+    /// Loads the guard posts' shared state and applies [`Scheduler::refresh`], without saving the result.
+    pub fn read(&self, facts: &SchedulerFacts) -> io::Result<RefreshedState> {
         let loaded = self.store.load()?;
         let stored = if let LoadedState::Intact(state) = &loaded { Some(PostsState::clone(state)) } else { None };
         let state = self.refreshed_state(loaded, facts);
         let is_unsaved = stored.as_ref() != Some(&state);
-        Ok((state, is_unsaved))
+        Ok(RefreshedState { state, is_unsaved })
     }
 
     /// Applies `change` to the state file that the guard posts share, atomically. If another guard post writes at the
@@ -70,7 +77,7 @@ impl SharedStateAccess {
                     let file = this.store.state_file();
                     tracing::warn!(file = %file.display(), why, "the posts' state is damaged; falling back to home assignments");
                 }
-                facts.now = clock::unix_ms();
+                facts.now_ms = clock::unix_ms();
                 let mut state = this.refreshed_state(loaded, &facts);
                 let result = change(Scheduler { plan: &this.config.plan, facts: &facts }, &mut state);
                 (state, result)
@@ -82,7 +89,7 @@ impl SharedStateAccess {
     /// Brings the loaded state up to date with `facts`. A lost state is replaced by an empty one that is marked for a
     /// rebuild and keeps the last seen holds and quarantines.
     fn refreshed_state(&self, loaded: LoadedState, facts: &SchedulerFacts) -> PostsState {
-        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut orders = self.last_seen_orders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = match loaded {
             LoadedState::Intact(state) => *state,
             LoadedState::Lost(_) => {
@@ -95,7 +102,7 @@ impl SharedStateAccess {
             }
         };
 
-        Scheduler { plan: &self.config.plan, facts }.refresh(&mut state, getrandom::u64().unwrap_or(facts.now));
+        Scheduler { plan: &self.config.plan, facts }.refresh(&mut state, getrandom::u64().unwrap_or(facts.now_ms));
         orders.clone_from(&state.orders);
         state
     }

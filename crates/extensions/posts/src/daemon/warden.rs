@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use zeta_bft_host::{clock, paths::Paths};
 use zeta_bft_net::grpc::client::JitteredBackoff;
-use zeta_bft_net::grpc::inspector::connect_inspector;
+use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 
@@ -17,20 +17,20 @@ const QUERY_LIMIT: Duration = Duration::from_secs(15);
 /// Asks the warden for its view. A query keeps running when the caller stops waiting for it. Otherwise a post would
 /// never learn of a hold from a warden that always answers late.
 #[derive(Default)]
-pub(super) struct ViewQuery {
+pub(super) struct WardenViewQuery {
     client: Option<InspectServiceClient<Channel>>,
     running: JoinSet<Option<(InspectServiceClient<Channel>, QuorumView)>>,
     sent_at_ms: u64,
 }
 
-impl ViewQuery {
+impl WardenViewQuery {
     /// Whether a query's result has yet to be collected with [`Self::await_answer`].
     pub fn is_pending(&self) -> bool {
         !self.running.is_empty()
     }
 
     /// Sends a query, unless one is pending. Returns whether it sent one.
-    pub fn start(&mut self, paths: &Paths) -> bool {
+    pub fn start_unless_pending(&mut self, paths: &Paths) -> bool {
         if self.is_pending() {
             return false;
         }
@@ -40,7 +40,7 @@ impl ViewQuery {
         let query = async move {
             let mut client = match client {
                 Some(client) => client,
-                None => connect_inspector(&paths.inspect_socket()).await?,
+                None => connect_inspect_service(&paths.inspect_socket()).await?,
             };
             let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
             Some((client, view))
@@ -68,7 +68,7 @@ impl ViewQuery {
 pub(super) async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
     let mut backoff = JitteredBackoff::new();
     loop {
-        if let Some(mut client) = connect_inspector(&paths.inspect_socket()).await
+        if let Some(mut client) = connect_inspect_service(&paths.inspect_socket()).await
             && let Ok(mut views) = client.watch(QuorumRequest::default()).await
         {
             while let Ok(Some(_)) = views.get_mut().message().await {

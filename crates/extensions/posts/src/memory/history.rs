@@ -54,7 +54,7 @@ impl MemoryHistory {
     }
 
     pub fn read_version(&self, number: u64) -> io::Result<MemoryVersion> {
-        StoredFile::new(self.file_path(number, ".json")).max_bytes(MAX_VERSION_BYTES).no_follow().read()
+        StoredFile::new(self.file_path(number, ".json")).with_max_bytes(MAX_VERSION_BYTES).no_follow().read()
     }
 
     /// The latest version that is not damaged.
@@ -73,7 +73,7 @@ impl MemoryHistory {
         self.append(|latest| {
             // Use the tick's id to detect that its changes are already stored. File digests cannot show this, because a
             // revert can restore the files that the tick started from.
-            if self.has_version_from(author.instance) {
+            if self.has_version_from_tick(author.instance) {
                 return None;
             }
 
@@ -97,7 +97,7 @@ impl MemoryHistory {
         self.append(|_| Some(version.clone()))
     }
 
-    fn has_version_from(&self, instance: &str) -> bool {
+    fn has_version_from_tick(&self, instance: &str) -> bool {
         let mut versions =
             self.version_numbers().into_iter().flatten().rev().filter_map(|number| self.read_version(number).ok());
         versions.any(|version| version.instance.as_deref() == Some(instance))
@@ -126,6 +126,8 @@ impl MemoryHistory {
             let version = MemoryVersion { number: numbers.last().map_or(1, |last| last.saturating_add(1)), ..version };
 
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            // Mark the versions that are kept longer: the last one before a change of vendor, and one with a new
+            // conflict copy.
             if latest.number > 0 && latest.written_by != version.written_by {
                 self.create_marker(latest.number, HANDOVER_SUFFIX)?;
             }
@@ -139,8 +141,9 @@ impl MemoryHistory {
             files::create(&draft, &serde_json::to_vec(&version)?, 0o644)?;
             // Make the file world-readable: after a revert it belongs to root, and the guard posts must still read it.
             // The directory's mode keeps other users out.
-            files::open_plain(&draft)?.set_permissions(Permissions::from_mode(0o644))?;
+            files::open_no_follow(&draft)?.set_permissions(Permissions::from_mode(0o644))?;
 
+            // Unlike a rename, a link fails if the version's file already exists.
             let linked = std::fs::hard_link(&draft, &path);
             files::remove(&draft)?;
             match linked {

@@ -9,7 +9,9 @@
 //! boot            the ID of the boot in which the tick ran
 //! ```
 
-use super::{MAX_FILE_BYTES, MAX_FILES, MAX_NOTES, MAX_TOTAL_BYTES, MemoryFiles, MemoryRefusal, check_path, digest};
+use super::{
+    MAX_FILE_BYTES, MAX_FILES, MAX_NOTES, MAX_TOTAL_BYTES, MemoryFiles, MemoryRefusal, digest, validate_memory_path,
+};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
@@ -50,11 +52,11 @@ impl TickWorkspace {
         self.dir.join("diagnosis.md")
     }
 
-    fn base_file(&self) -> PathBuf {
+    fn base_digests_file(&self) -> PathBuf {
         self.dir.join("base.json")
     }
 
-    fn boot_file(&self) -> PathBuf {
+    fn boot_id_file(&self) -> PathBuf {
         self.dir.join("boot")
     }
 
@@ -63,7 +65,7 @@ impl TickWorkspace {
         DirBuilder::new().mode(0o700).create(&self.dir)?;
         std::fs::create_dir(self.memory_dir())?;
         for (path, text) in memory {
-            check_path(path).map_err(|refusal| io::Error::other(refusal.message_for(path)))?;
+            validate_memory_path(path).map_err(|refusal| io::Error::other(refusal.message_for(path)))?;
             let file = self.memory_dir().join(path);
             if let Some(parent) = file.parent() {
                 std::fs::create_dir_all(parent)?;
@@ -71,7 +73,7 @@ impl TickWorkspace {
             std::fs::write(file, text)?;
         }
         std::fs::write(self.brief_file(), brief)?;
-        std::fs::write(self.boot_file(), clock::boot_id()?.to_string())?;
+        std::fs::write(self.boot_id_file(), clock::boot_id()?.to_string())?;
 
         // base.json holds the files' digests, which later show what the tick edited. Sync the files before writing it,
         // or a file truncated by a kill or power cut would look like an edit.
@@ -79,20 +81,21 @@ impl TickWorkspace {
             std::fs::File::open(self.memory_dir().join(path))?.sync_all()?;
         }
         let base: BTreeMap<_, _> = memory.iter().map(|(path, text)| (path, digest(text))).collect();
-        std::fs::write(self.base_file(), serde_json::to_vec(&base)?)
+        std::fs::write(self.base_digests_file(), serde_json::to_vec(&base)?)
     }
 
     /// Finds the tick's changes to the persona's memory files, by comparing them with the files that it started with.
     pub fn find_changes(&self) -> WorkspaceChanges {
         let mut found = WorkspaceChanges::default();
-        let base = read_text(&self.base_file()).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let base = read_tick_file(&self.base_digests_file()).ok().and_then(|text| serde_json::from_str(&text).ok());
         let Some(base): Option<BTreeMap<String, String>> = base else { return found };
         if !self.memory_dir().symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
             found.notes.push("the memory directory was removed or replaced; the previous memory is kept".to_owned());
             return found;
         }
 
-        let has_rebooted = clock::boot_id().is_ok_and(|boot| read_text(&self.boot_file()) != Ok(boot.to_string()));
+        let has_rebooted =
+            clock::boot_id().is_ok_and(|boot| read_tick_file(&self.boot_id_file()) != Ok(boot.to_string()));
         let mut bytes = 0;
         for (path, text) in self.read_memory_files() {
             match text {
@@ -133,7 +136,7 @@ impl TickWorkspace {
             for entry in std::fs::read_dir(root.join(&dir)).into_iter().flatten().flatten().take(budget) {
                 budget -= 1;
                 let path = format!("{dir}{}", entry.file_name().to_string_lossy());
-                if check_path(&path).is_ok() && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                if validate_memory_path(&path).is_ok() && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     dirs.push(path + "/");
                 } else {
                     paths.push(path);
@@ -143,7 +146,7 @@ impl TickWorkspace {
 
         paths.sort();
         paths.into_iter().map(move |path| {
-            let text = check_path(&path).and_then(|()| read_text(&root.join(&path)));
+            let text = validate_memory_path(&path).and_then(|()| read_tick_file(&root.join(&path)));
             (path, text)
         })
     }
@@ -151,13 +154,13 @@ impl TickWorkspace {
 
 /// Reads a file that a tick may have written. Refuses links, executables, special files, and anything too large or not
 /// UTF-8.
-pub fn read_text(path: &Path) -> Result<String, MemoryRefusal> {
+pub fn read_tick_file(path: &Path) -> Result<String, MemoryRefusal> {
     let meta = path.symlink_metadata().map_err(|_| MemoryRefusal::Unreadable)?;
     if !meta.is_file() || meta.nlink() > 1 || meta.mode() & 0o111 != 0 {
         return Err(MemoryRefusal::NotRegular);
     }
 
-    let bytes = match files::open_plain(path).and_then(|file| files::read_limited(file, MAX_FILE_BYTES as u64)) {
+    let bytes = match files::open_no_follow(path).and_then(|file| files::read_limited(file, MAX_FILE_BYTES as u64)) {
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Err(MemoryRefusal::TooLarge),
         read => read.map_err(|_| MemoryRefusal::Unreadable)?,
     };

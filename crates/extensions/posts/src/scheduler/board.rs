@@ -1,12 +1,14 @@
 //! Builds the [`PostsBoard`], which describes each post's current assignment for `zeta-bft posts` and for metrics.
 
 use super::placing::{FailoverStep, PlacementChoice, TickBlocker, ranked_placements};
-use super::{Scheduler, Seat, persona_state};
-use crate::board::{AtCostLimit, CooldownRow, FailingRow, IncidentRow, PostRow, PostsBoard, UnsavedRow, format_time};
+use super::{PostAssignment, Scheduler, persona_state};
+use crate::board::{
+    AtCostLimit, CooldownRow, FailingTicksRow, IncidentRow, PostRow, PostsBoard, UnsavedMemoryRow, format_time,
+};
 use crate::facts::PauseReason;
 use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
-use crate::state::{FailoverCause, LimitShare, PostsState};
+use crate::state::{FailoverCause, PostsState, UsageAllowance};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use zeta_bft_published::staffing::StaffingSummary;
@@ -16,8 +18,8 @@ const UNDER_WAY_MS: u64 = 5000;
 
 impl Scheduler<'_> {
     /// Builds the board: one row for each post, the summary, and the personas' problems.
-    pub(crate) fn board(&self, state: &PostsState) -> PostsBoard {
-        let seats = self.assign_seats(state);
+    pub(crate) fn build_board(&self, state: &PostsState) -> PostsBoard {
+        let seats = self.assign_personas_to_posts(state);
         let row = |post| match seats.iter().find(|seat| seat.post == post) {
             Some(seat) => self.post_row(state, seat),
             None if self.pause_reason(state, layout::post_subject(post).as_str()) == Some(PauseReason::Held) => {
@@ -25,12 +27,12 @@ impl Scheduler<'_> {
             }
             None => PostRow::without_persona(post, "down", "the post is stopped or does not respond"),
         };
-        let posts: Vec<_> = (1..=self.plan.count).map(row).collect();
+        let posts: Vec<_> = (1..=self.plan.post_count).map(row).collect();
 
         let staffed = posts.iter().filter(|row| row.staffed);
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let summary = StaffingSummary {
-            count: self.plan.count,
+            count: self.plan.post_count,
             staffed: count(staffed.clone().count()),
             vendors_working: count(staffed.clone().map(|row| &row.model_line).collect::<BTreeSet<_>>().len()),
             held: count(posts.iter().filter(|row| row.state == "held").count()),
@@ -48,9 +50,9 @@ impl Scheduler<'_> {
             cooldowns: cooldown_rows(state),
             incidents: incident_rows(state),
             unsaved_memory: unsaved_memory_rows(state),
-            refused_placements: self.plan.refused.clone(),
-            failing_ticks: self.failing_rows(state, &seats),
-            usage: self.plan.has_limits().then(|| state.usage.clone()),
+            refused_placements: self.plan.refused_placements.clone(),
+            failing_ticks: self.failing_ticks_rows(state, &seats),
+            usage: self.plan.has_daily_limits().then(|| state.usage.clone()),
             warning: state.rebuild.is_some().then(|| "the shared state was lost; using home assignments".to_owned()),
         }
     }
@@ -68,7 +70,7 @@ impl Scheduler<'_> {
         }
         let mut by_model_line = BTreeMap::new();
         for (line, limits) in &plan.line_limits {
-            if let Some(spent) = usage.line_usage(plan, line).reached_spending_limit(*limits, 1) {
+            if let Some(spent) = usage.vendor_usage(plan, line).reached_spending_limit(*limits, 1) {
                 by_model_line.insert(line.clone(), spent);
             }
         }
@@ -76,10 +78,14 @@ impl Scheduler<'_> {
             return None;
         }
 
+        // Count the unstaffed posts whose persona has reached a spending limit wherever it may run.
         let unstaffed = posts.iter().filter(|row| row.state == "unstaffed");
-        let is_spent = |share: LimitShare| share.used.reached_spending_limit(share.limits, share.parts).is_some();
+        let is_spent = |share: UsageAllowance| share.used.reached_spending_limit(share.limits, share.divisor).is_some();
         let has_nothing_left = |persona: &&PersonaPlan| {
-            persona.placements.iter().all(|placement| usage.limit_shares(plan, &persona.name, placement).any(is_spent))
+            persona
+                .placements
+                .iter()
+                .all(|placement| usage.all_allowances(plan, &persona.name, placement).any(is_spent))
         };
         let idle = unstaffed.filter_map(|row| plan.persona(row.persona.as_ref()?)).filter(has_nothing_left);
 
@@ -94,22 +100,22 @@ impl Scheduler<'_> {
 
     /// One row for each persona whose recent ticks often fail. Personas that get no ticks for now are left out, because
     /// they have no way to show that they work again.
-    fn failing_rows(&self, state: &PostsState, seats: &[Seat<'_>]) -> Vec<FailingRow> {
+    fn failing_ticks_rows(&self, state: &PostsState, seats: &[PostAssignment<'_>]) -> Vec<FailingTicksRow> {
         let row = |persona: &PersonaPlan| {
             let entry = persona_state(state, persona);
-            let ticks = entry.recent.report()?;
+            let ticks = entry.recent.failure_report()?;
 
             let seat = seats.iter().find(|seat| seat.persona.name == persona.name);
             let gets_ticks = match seat {
                 Some(seat) => !matches!(seat.choice, Err(TickBlocker::DailyLimit)),
-                None => entry.cooldowns.iter().any(|cooldown| cooldown.until > self.facts.now),
+                None => entry.cooldowns.iter().any(|cooldown| cooldown.until > self.facts.now_ms),
             };
             let is_paused =
                 matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped));
             if !gets_ticks || is_paused {
                 return None;
             }
-            Some(FailingRow { persona: persona.name.clone(), ticks })
+            Some(FailingTicksRow { persona: persona.name.clone(), ticks })
         };
         self.plan.personas.iter().filter_map(row).collect()
     }
@@ -121,9 +127,11 @@ impl Scheduler<'_> {
         }
 
         let personas = self.plan.personas.iter().map(|persona| persona.name.clone());
-        let posts = (1..=self.plan.count).map(|post| layout::post_subject(post).to_string());
+        let posts = (1..=self.plan.post_count).map(|post| layout::post_subject(post).to_string());
         let has_tick = |name: &str| {
-            state.claims().any(|claim| claim.persona == name || layout::post_subject(claim.post).as_str() == name)
+            state
+                .running_claims()
+                .any(|claim| claim.persona == name || layout::post_subject(claim.post).as_str() == name)
         };
         personas
             .chain(posts)
@@ -132,10 +140,10 @@ impl Scheduler<'_> {
     }
 
     /// The board's row for a post that is running and not paused: which persona works there, where, and why.
-    fn post_row(&self, state: &PostsState, seat: &Seat<'_>) -> PostRow {
+    fn post_row(&self, state: &PostsState, seat: &PostAssignment<'_>) -> PostRow {
         // The post may have been assigned a new persona while the previous one's tick still runs. Show the persona that
         // is running.
-        let claim = state.claims().find(|claim| claim.post == seat.post);
+        let claim = state.running_claims().find(|claim| claim.post == seat.post);
         let persona = claim.and_then(|claim| self.plan.persona(&claim.persona)).unwrap_or(seat.persona);
         let entry = persona_state(state, persona);
         let away = entry.away.as_ref();
@@ -168,7 +176,11 @@ impl Scheduler<'_> {
             _ => placement,
         };
         let preferred = ranked_placements(persona, entry)[0];
-        let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);
+        let failing = entry
+            .cooldowns
+            .iter()
+            .find(|cooldown| cooldown.applies_to_placement(assigned))
+            .map(|cooldown| cooldown.cause);
 
         // A `Broken` cool-down stays until the next successful tick. If the wrapper only crashed or hung between two
         // ticks, and a quorum sees it up, the post works again before then.
@@ -176,19 +188,28 @@ impl Scheduler<'_> {
             && entry.last_ok == Some(true)
             && self.facts.committee.as_ref().is_some_and(|committee| committee.up.contains(&assigned.member));
         let failing = failing.filter(|cause| !(*cause == FailoverCause::Broken && is_repaired));
-        let cause = if let FailoverStep::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
+        let failover_cause =
+            if let FailoverStep::FailOver(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
 
         let is_home_post = state.order.iter().zip(1..).any(|(name, post)| *name == persona.name && post == seat.post);
-        let is_under_way = claim.is_some() && self.facts.now > entry.last_started.saturating_add(UNDER_WAY_MS);
+        let is_under_way = claim.is_some() && self.facts.now_ms > entry.last_started.saturating_add(UNDER_WAY_MS);
         let is_refused = entry.misses > 1 && !is_under_way;
-        let mut why = match (failing, cause) {
-            (Some(cause), _) => format!("retrying: {}", describe_obstacle(assigned, cause)),
-            _ if is_refused => format!("the wrapper of {} refuses or drops its ticks", assigned.member),
-            (_, Some(cause)) if assigned != preferred => format!("failover: {}", describe_obstacle(preferred, cause)),
-            _ if entry.short_waits > 0 => "waiting out a short rate limit".to_owned(),
-            _ if !is_home_post && claim.is_none() => "reserve for a persona that cannot work".to_owned(),
-            _ if self.plan.rotation.is_some() => "rotation".to_owned(),
-            _ => "home assignment".to_owned(),
+        let mut why = if let Some(cause) = failing {
+            format!("retrying: {}", describe_obstacle(assigned, cause))
+        } else if is_refused {
+            format!("the wrapper of {} refuses or drops its ticks", assigned.member)
+        } else if let Some(cause) = failover_cause
+            && assigned != preferred
+        {
+            format!("failover: {}", describe_obstacle(preferred, cause))
+        } else if entry.short_waits > 0 {
+            "waiting out a short rate limit".to_owned()
+        } else if !is_home_post && claim.is_none() {
+            "reserve for a persona that cannot work".to_owned()
+        } else if self.plan.rotation.is_some() {
+            "rotation".to_owned()
+        } else {
+            "home assignment".to_owned()
         };
         if assigned != placement {
             why += &format!("; trying {} again", placement.model_line);
@@ -215,7 +236,9 @@ impl Scheduler<'_> {
         match blocker {
             TickBlocker::Paused(PauseReason::Held) => format!("{name} is held by the operator"),
             TickBlocker::Paused(PauseReason::Stopped) => format!("the unit of {name} is stopped or disabled"),
-            TickBlocker::Paused(PauseReason::Unseen) => format!("the state of {name}'s unit is not known yet"),
+            TickBlocker::Paused(PauseReason::UnitStateUnknown) => {
+                format!("the state of {name}'s unit is not known yet")
+            }
             TickBlocker::DailyLimit => format!("{name} has reached its daily limit, which resets at 00:00 UTC"),
             TickBlocker::MemberDown(member) => format!("waiting for the wrapper of {member} to start"),
             TickBlocker::MemberStopped(member) => {
@@ -251,9 +274,9 @@ fn cooldown_rows(state: &PostsState) -> Vec<CooldownRow> {
     .collect()
 }
 
-fn unsaved_memory_rows(state: &PostsState) -> Vec<UnsavedRow> {
+fn unsaved_memory_rows(state: &PostsState) -> Vec<UnsavedMemoryRow> {
     let refused = state.personas.iter().filter(|(_, entry)| !entry.memory_notes.is_empty());
-    let rows = refused.map(|(persona, entry)| UnsavedRow {
+    let rows = refused.map(|(persona, entry)| UnsavedMemoryRow {
         persona: persona.clone(),
         // State from an older zeta-bft version lacks this time, so fall back to the start of the last tick.
         since: format_time(if entry.memory_refused_at == 0 { entry.last_started } else { entry.memory_refused_at }),
@@ -263,7 +286,7 @@ fn unsaved_memory_rows(state: &PostsState) -> Vec<UnsavedRow> {
 }
 
 fn incident_rows(state: &PostsState) -> Vec<IncidentRow> {
-    let assignee = |subject| state.claims().find(|claim| claim.incident.as_ref() == Some(subject));
+    let assignee = |subject| state.running_claims().find(|claim| claim.incident.as_ref() == Some(subject));
     let rows = state.incidents.iter().map(|(subject, incident)| IncidentRow {
         subject: subject.clone(),
         episode: incident.episode.clone(),

@@ -21,7 +21,7 @@ pub(super) struct PlacementChoice<'a> {
 pub(super) enum FailoverStep {
     Stay,
     /// Fail over to another wrapper, model or CLI, for the given cause.
-    Leave(FailoverCause),
+    FailOver(FailoverCause),
     /// After a failover, run one test tick on a wrapper, model or CLI that the persona prefers to its current one. The
     /// persona moves back there only if the tick succeeds.
     Trial,
@@ -47,7 +47,7 @@ pub(super) enum TickBlocker {
 
 impl TickBlocker {
     /// Whether a spare persona should take over the post while the post's usual persona is blocked.
-    pub fn frees_post(&self) -> bool {
+    pub fn lets_reserve_take_post(&self) -> bool {
         matches!(self, Self::Paused(PauseReason::Held | PauseReason::Stopped) | Self::DailyLimit | Self::NoVendor)
     }
 }
@@ -68,7 +68,7 @@ impl<'a> Scheduler<'a> {
             None => 0,
         };
         let current = ranked[current_rank];
-        let is_running = |placement: &Placement| self.facts.running.contains(&placement.member);
+        let is_running = |placement: &Placement| self.facts.running_wrappers.contains(&placement.member);
         let is_usable = |placement: &&Placement| {
             is_running(placement) && self.placement_obstacle(state, persona, placement).is_none()
         };
@@ -76,18 +76,19 @@ impl<'a> Scheduler<'a> {
 
         // As a last resort, a persona runs in its own wrapper even if that wrapper is broken or the persona's agent is
         // quarantined. A node without guard posts behaves the same way.
-        let own = ranked.iter().copied().find(|placement| {
+        let own_placement = ranked.iter().copied().find(|placement| {
             let obstacle = || self.placement_obstacle(state, persona, placement);
             placement.own
                 && is_running(placement)
                 && matches!(obstacle(), None | Some(FailoverCause::Broken | FailoverCause::Quarantined))
         });
-        if let Some(own) = own
+        if let Some(repaired) = own_placement
             && self.has_untested_repair(persona, entry)
         {
-            return choice(own, if own == current { FailoverStep::Stay } else { FailoverStep::Trial });
+            return choice(repaired, if repaired == current { FailoverStep::Stay } else { FailoverStep::Trial });
         }
 
+        // While the current placement works, stay there, except to try a better one after the minimum stay.
         let Some(cause) = self.placement_obstacle(state, persona, current) else {
             if let Some(better) = ranked[..current_rank].iter().copied().find(is_usable)
                 && self.has_completed_min_stay(entry)
@@ -100,11 +101,12 @@ impl<'a> Scheduler<'a> {
             return choice(current, FailoverStep::Stay);
         };
 
-        match ranked.iter().copied().find(is_usable).or(own) {
+        // The current placement is unusable, so take the best one that is usable.
+        match ranked.iter().copied().find(is_usable).or(own_placement) {
             None => Err(TickBlocker::NoVendor),
             Some(next) if next == current => choice(next, FailoverStep::Stay),
             Some(next) if next == ranked[0] => choice(next, FailoverStep::Return),
-            Some(next) => choice(next, FailoverStep::Leave(entry.away.as_ref().map_or(cause, |away| away.cause))),
+            Some(next) => choice(next, FailoverStep::FailOver(entry.away.as_ref().map_or(cause, |away| away.cause))),
         }
     }
 
@@ -133,15 +135,17 @@ impl<'a> Scheduler<'a> {
         if matches!(self.pause_reason(state, member), Some(PauseReason::Held | PauseReason::Stopped)) {
             return Some(FailoverCause::MemberPaused);
         }
-        let mut shares = state.usage.line_shares(self.plan, &persona.name, placement);
-        if shares.any(|share| share.used.reaches_any_limit(share.limits, share.parts)) {
+        let mut shares = state.usage.vendor_allowances(self.plan, &persona.name, placement);
+        if shares.any(|share| share.used.reaches_any_limit(share.limits, share.divisor)) {
             return Some(FailoverCause::DailyLimit);
         }
 
+        // The cool-downs of the wrapper's own persona apply to its guests too, except those for a single failed tick.
         let owner_cooldowns = state.personas.get(member).into_iter().flat_map(|owner| &owner.cooldowns);
         let owner_cooldowns = owner_cooldowns.filter(|cooldown| cooldown.cause != FailoverCause::TickFailed);
         let cooldowns = persona_state(state, persona).cooldowns.iter().chain(owner_cooldowns);
-        let cooling = cooldowns.filter(|cooldown| cooldown.until > self.facts.now && cooldown.covers(placement));
+        let cooling =
+            cooldowns.filter(|cooldown| cooldown.until > self.facts.now_ms && cooldown.applies_to_placement(placement));
         // If several cool-downs apply, report `Broken` only if there is no other cause. `choose_placement` lets a
         // persona use its own broken wrapper as a last resort, and would then overlook the other cause.
         if let Some(cause) = cooling.map(|cooldown| cooldown.cause).min_by_key(|cause| *cause == FailoverCause::Broken)
@@ -154,26 +158,26 @@ impl<'a> Scheduler<'a> {
 
         // Let a persona retry its own broken wrapper once the cool-down ends, because only that persona's tick can show
         // that the wrapper has recovered.
-        let may_retry = placement.own && self.facts.running.contains(member);
-        if self.is_broken(member) && !may_retry { Some(FailoverCause::Broken) } else { None }
+        let may_retry = placement.own && self.facts.running_wrappers.contains(member);
+        if self.is_wrapper_broken(member) && !may_retry { Some(FailoverCause::Broken) } else { None }
     }
 
     /// Whether a quorum of agents reports the wrapper `member` as broken.
-    pub(super) fn is_broken(&self, member: &str) -> bool {
+    pub(super) fn is_wrapper_broken(&self, member: &str) -> bool {
         self.facts.committee.as_ref().is_some_and(|committee| committee.broken.contains(member))
     }
 
     /// Whether `min_stay` has passed since the persona failed over. True if it has not failed over.
     pub(super) fn has_completed_min_stay(&self, entry: &PersonaState) -> bool {
         let min_stay = millis(self.plan.failover.min_stay);
-        entry.away.as_ref().is_none_or(|away| self.facts.now >= away.since.saturating_add(min_stay))
+        entry.away.as_ref().is_none_or(|away| self.facts.now_ms >= away.since.saturating_add(min_stay))
     }
 
     /// Whether the persona's own wrapper was repaired and has not run a tick of that persona since. The warden needs
     /// such a tick to tell whether the repair helped. The persona therefore moves back at once, ignoring the `Broken`
     /// cool-down and the minimum failover time (`min_stay`).
     fn has_untested_repair(&self, persona: &PersonaPlan, entry: &PersonaState) -> bool {
-        let repair = self.facts.committee.as_ref().and_then(|committee| committee.repairs.get(&persona.name));
+        let repair = self.facts.committee.as_ref().and_then(|committee| committee.untested_repairs.get(&persona.name));
         repair.is_some() && repair != entry.tested_repair.as_ref()
     }
 }

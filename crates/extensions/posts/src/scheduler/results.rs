@@ -38,10 +38,10 @@ pub enum TickOutcome {
 
 #[derive(Clone, Debug)]
 pub struct TickResult {
-    pub reading: TickClassification,
+    pub classification: TickClassification,
     pub error: Option<String>,
     /// The tick's tokens and cost. The tick itself was counted at its start.
-    pub used: UsageCounts,
+    pub usage: UsageCounts,
     pub pace: TickPace,
     pub diagnosis: Vec<String>,
 }
@@ -51,36 +51,38 @@ impl Scheduler<'_> {
     /// only once the tick is known to be over. A repeated call changes nothing.
     pub(crate) fn finish_tick(&self, state: &mut PostsState, instance: &str, outcome: &TickOutcome) {
         state.stranded.retain(|claim| claim.instance != instance);
-        let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
+        let Some(claim) = state.running_claims().find(|claim| claim.instance == instance).cloned() else { return };
 
+        // The tick was counted at its start. Take that back if it did not run.
         match outcome {
-            TickOutcome::NotStarted | TickOutcome::Ended(TickResult { pace: TickPace { skipped: true, .. }, .. }) => {
+            TickOutcome::NotStarted
+            | TickOutcome::Ended(TickResult { pace: TickPace { was_skipped: true, .. }, .. }) => {
                 update_usage(state, &claim, |used| used.ticks = used.ticks.saturating_sub(1));
             }
             TickOutcome::Interrupted => {}
             TickOutcome::Ended(result) => {
-                update_usage(state, &claim, |used| *used = used.plus(result.used));
+                update_usage(state, &claim, |used| *used = used.plus(result.usage));
                 self.record_diagnosis(state, &claim, result);
             }
         }
 
-        let by_operator = self.must_end(state, &claim);
+        let was_ended_by_operator = self.must_end_tick(state, &claim);
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
         entry.running = None;
 
         let Some(persona) = self.plan.persona(&claim.persona) else { return };
         let wait = match outcome {
             TickOutcome::Ended(result) => self.record_result(persona, entry, &claim, result),
-            TickOutcome::NotStarted | TickOutcome::Interrupted if by_operator => RETRY_AFTER_MISS_MS,
-            TickOutcome::NotStarted | TickOutcome::Interrupted => self.record_miss(persona, entry, &claim),
+            TickOutcome::NotStarted | TickOutcome::Interrupted if was_ended_by_operator => RETRY_AFTER_MISS_MS,
+            TickOutcome::NotStarted | TickOutcome::Interrupted => self.record_missed_tick(persona, entry, &claim),
         };
-        entry.due = self.facts.now.saturating_add(wait);
+        entry.due = self.facts.now_ms.saturating_add(wait);
     }
 
     /// Marks a tick as interrupted after its wrapper and processes have died, and releases its reservation. The tick is
     /// added to `stranded`, so that its edits to the persona's memory files are collected once the wrapper restarts.
     pub(crate) fn strand_tick(&self, state: &mut PostsState, instance: &str) {
-        let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
+        let Some(claim) = state.running_claims().find(|claim| claim.instance == instance).cloned() else { return };
         self.finish_tick(state, instance, &TickOutcome::Interrupted);
         if state.stranded.len() >= MAX_STRANDED {
             state.stranded.remove(0);
@@ -98,10 +100,9 @@ impl Scheduler<'_> {
         notes: &[String],
     ) {
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
-        let has_succeeded =
-            matches!(outcome, TickOutcome::Ended(result) if result.reading.fault.is_none() && !result.pace.skipped);
+        let has_succeeded = matches!(outcome, TickOutcome::Ended(result) if result.classification.fault.is_none() && !result.pace.was_skipped);
         if entry.memory_notes.is_empty() && !notes.is_empty() {
-            entry.memory_refused_at = self.facts.now;
+            entry.memory_refused_at = self.facts.now_ms;
         }
         if has_succeeded || !notes.is_empty() {
             entry.memory_notes = notes.to_vec();
@@ -110,9 +111,9 @@ impl Scheduler<'_> {
 
     /// Counts a tick that did not start or was interrupted, and starts a cool-down after [`MAX_MISSES`] in a row.
     /// Returns the wait until the persona's next tick, in milliseconds.
-    fn record_miss(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &TickClaim) -> u64 {
+    fn record_missed_tick(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &TickClaim) -> u64 {
         entry.misses = entry.misses.saturating_add(1);
-        let is_broken = self.is_broken(&claim.placement.member);
+        let is_broken = self.is_wrapper_broken(&claim.placement.member);
         // A persona does not fail over from its own wrapper merely because that wrapper did not run the requested
         // ticks. The cause may be harmless. The operator may be stopping the wrapper, or it may have started without
         // `[posts]` and be scheduling its own ticks.
@@ -125,7 +126,8 @@ impl Scheduler<'_> {
         RETRY_AFTER_MISS_MS
     }
 
-    /// Records the result of a finished tick. Returns the wait until the persona's next tick, in milliseconds.
+    /// Records the result of a finished tick. After a failure, either waits out a short rate limit or may start a
+    /// cool-down, which lets the persona fail over. Returns the wait until its next tick, in milliseconds.
     fn record_result(
         &self,
         persona: &PersonaPlan,
@@ -133,18 +135,18 @@ impl Scheduler<'_> {
         claim: &TickClaim,
         result: &TickResult,
     ) -> u64 {
-        entry.slow_down = result.pace.slow_down;
-        let now = self.facts.now;
+        entry.slow_down = result.pace.slow_down_factor;
+        let now = self.facts.now_ms;
         let confirm_in = if claim.placement.own { result.pace.confirm_in } else { None };
         let interval = match confirm_in {
             Some(wait) => entry.interval_ms(persona).min(millis(wait).max(RETRY_AFTER_MISS_MS)),
             None => entry.interval_ms(persona),
         };
         let placement = &claim.placement;
-        let TickClassification { fault, reason, resume_at } = result.reading;
+        let TickClassification { fault, reason, resume_at } = result.classification;
 
         entry.misses = 0;
-        if result.pace.skipped {
+        if result.pace.was_skipped {
             entry.recent.record_skip();
             return interval;
         }
@@ -162,8 +164,8 @@ impl Scheduler<'_> {
         };
 
         // A failed attempt to return from a failover loses no work, because the next tick follows at once.
-        if !claim.trial && result.reading != AWAITS_INSTALLER {
-            entry.recent.record_failure(result.error.clone(), result.reading == STOPPED_TURN);
+        if !claim.trial && result.classification != AWAITS_INSTALLER {
+            entry.recent.record_failure(result.error.clone(), result.classification == STOPPED_TURN);
         }
 
         // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
@@ -172,7 +174,7 @@ impl Scheduler<'_> {
         let may_wait_out = reason == Reason::Quota && !claim.trial && short_waits < MAX_SHORT_WAITS;
         if may_wait_out
             && let Some(wait) = reset_in
-            && wait <= millis(self.plan.failover.wait_out)
+            && wait <= millis(self.plan.failover.max_rate_limit_wait)
         {
             entry.short_waits = short_waits + 1;
             return wait.min(millis(persona.blocked_retry_max));
@@ -183,10 +185,10 @@ impl Scheduler<'_> {
             return interval;
         }
 
-        let known_broken = entry
+        let is_known_broken = entry
             .cooldowns
             .iter()
-            .any(|cooldown| cooldown.cause == FailoverCause::Broken && cooldown.covers(placement));
+            .any(|cooldown| cooldown.cause == FailoverCause::Broken && cooldown.applies_to_placement(placement));
         let (cause, wait) = match reason {
             Reason::Quota => (FailoverCause::Quota, 0),
             Reason::Auth => (FailoverCause::Login, 0),
@@ -196,12 +198,19 @@ impl Scheduler<'_> {
             Reason::TickFailed | Reason::TickHollow | Reason::TickTimeout if class == FaultClass::Environment => {
                 (FailoverCause::TickFailed, interval)
             }
-            _ if !placement.own => (FailoverCause::TickFailed, interval),
-            _ if class == FaultClass::Broken && known_broken => (FailoverCause::Broken, interval),
-            // Do not fail over after one failed tick. Wait until a quorum of agents reports the wrapper as broken,
-            // which takes several failures.
-            _ if !claim.trial => return interval,
-            _ => (FailoverCause::TickFailed, 0),
+            _ => {
+                if !placement.own {
+                    (FailoverCause::TickFailed, interval)
+                } else if class == FaultClass::Broken && is_known_broken {
+                    (FailoverCause::Broken, interval)
+                } else if claim.trial {
+                    (FailoverCause::TickFailed, 0)
+                } else {
+                    // Do not fail over after one failed tick. Wait until a quorum of agents reports the wrapper as
+                    // broken, which takes several failures.
+                    return interval;
+                }
+            }
         };
 
         let reset_in = if short_waits < MAX_SHORT_WAITS { reset_in } else { None };
@@ -213,9 +222,9 @@ impl Scheduler<'_> {
     /// stayed away for long enough.
     fn record_success(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &TickClaim) {
         let placement = &claim.placement;
-        entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
+        entry.cooldowns.retain(|cooldown| !cooldown.applies_to_placement(placement));
         if placement.own {
-            entry.last_own_success = self.facts.now;
+            entry.last_own_success = self.facts.now_ms;
         }
 
         if claim.trial && self.has_completed_min_stay(entry) {
@@ -224,7 +233,7 @@ impl Scheduler<'_> {
                 entry.away = None;
             } else if let Some(away) = &mut entry.away {
                 away.placement = placement.clone();
-                away.since = self.facts.now;
+                away.since = self.facts.now_ms;
             }
         }
     }
@@ -240,7 +249,7 @@ impl Scheduler<'_> {
         reset_in: Option<u64>,
         error: Option<String>,
     ) {
-        let earlier = entry.cooldowns.iter().filter(|cooldown| cooldown.covers(placement));
+        let earlier = entry.cooldowns.iter().filter(|cooldown| cooldown.applies_to_placement(placement));
         let failures = earlier.map(|cooldown| cooldown.failures).max().unwrap_or(0);
         let FailoverTiming { retry, retry_max, .. } = self.plan.failover;
         let backoff = millis(exponential_delay(retry, failures, retry_max));
@@ -251,9 +260,9 @@ impl Scheduler<'_> {
             _ => backoff,
         };
 
-        entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
+        entry.cooldowns.retain(|cooldown| !cooldown.applies_to_placement(placement));
         let failures = failures.saturating_add(1);
-        let at = self.facts.now;
+        let at = self.facts.now_ms;
         let until = at.saturating_add(wait.min(millis(persona.blocked_retry_max)));
         entry.cooldowns.push(Cooldown { placement: placement.clone(), cause, failures, at, until, error });
     }
@@ -271,7 +280,7 @@ impl Scheduler<'_> {
             persona: claim.persona.clone(),
             model_line: claim.placement.model_line.clone(),
             instance: claim.instance.clone(),
-            at_ms: self.facts.now,
+            at_ms: self.facts.now_ms,
             lines: result.diagnosis.clone(),
         });
     }

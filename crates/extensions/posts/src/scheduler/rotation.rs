@@ -2,7 +2,7 @@
 
 use super::Scheduler;
 use super::placing::ranked_placements;
-use crate::plan::{PersonaPlan, Placement, Rotation, RotationDimension, RotationPolicy, Tier, millis};
+use crate::plan::{PersonaPlan, Placement, RotationDimension, RotationPolicy, RotationSettings, Tier, millis};
 use crate::state::{PersonaState, PostsState};
 use zeta_bft_core::protocol::types::Digest;
 
@@ -22,8 +22,9 @@ impl Scheduler<'_> {
     pub(super) fn rotate_if_due(&self, state: &mut PostsState, seed: u64) {
         let Some(rotation) = &self.plan.rotation else { return };
         let Some(due) = self.next_rotation(state) else { return };
-        let now = self.facts.now;
+        let now = self.facts.now_ms;
         if state.rotated_at == 0 {
+            // The state is new, so the first interval starts now.
             state.rotated_at = now;
             return;
         }
@@ -53,7 +54,7 @@ impl Scheduler<'_> {
 
 /// Picks the persona's next preferred placement, by choosing a vendor, then a model tier, then a CLI. A new preference
 /// ends any failover.
-fn rotate_placement(rotation: &Rotation, persona: &PersonaPlan, entry: &mut PersonaState, now: u64, seed: u64) {
+fn rotate_placement(rotation: &RotationSettings, persona: &PersonaPlan, entry: &mut PersonaState, now: u64, seed: u64) {
     let before = ranked_placements(persona, entry)[0];
     let mut candidates: Vec<_> = persona.placements.iter().collect();
 

@@ -2,7 +2,7 @@
 
 use super::Scheduler;
 use super::results::RETRY_AFTER_MISS_MS;
-use crate::facts::{CommitteeReport, PauseReason, SchedulerFacts};
+use crate::facts::{PauseReason, SchedulerFacts, WardenHealthReport};
 use crate::plan::{RotationDimension, millis};
 use crate::state::{DailyUsage, FailoverCause, Incident, PostsState};
 use std::collections::BTreeMap;
@@ -22,8 +22,8 @@ impl Scheduler<'_> {
         self.apply_clock(state);
         self.apply_releases_and_restarts(state);
         match &self.facts.committee {
-            Some(committee) => self.apply_committee_report(state, committee),
-            None => state.orders.holds.retain(|_, until| until.is_none_or(|until| until > self.facts.now)),
+            Some(committee) => self.apply_warden_report(state, committee),
+            None => state.orders.holds.retain(|_, until| until.is_none_or(|until| until > self.facts.now_ms)),
         }
         self.rotate_if_due(state, seed);
     }
@@ -55,8 +55,8 @@ impl Scheduler<'_> {
     /// Resets daily usage at midnight UTC. If the clock was set back, also pulls in saved times that now lie too far in
     /// the future.
     fn apply_clock(&self, state: &mut PostsState) {
-        let now = self.facts.now;
-        let limit = |time: &mut u64, longest_wait: u64| {
+        let now = self.facts.now_ms;
+        let clamp = |time: &mut u64, longest_wait: u64| {
             let latest = now.saturating_add(longest_wait);
             if *time > latest.saturating_add(CLOCK_SLACK_MS) {
                 *time = latest;
@@ -68,22 +68,23 @@ impl Scheduler<'_> {
         if is_other_day {
             state.usage = DailyUsage { day: now / DAY_MS, ..DailyUsage::default() };
         }
-        limit(&mut state.rotated_at, 0);
-        limit(&mut state.orders.seen_at, 0);
+        clamp(&mut state.rotated_at, 0);
+        clamp(&mut state.orders.seen_at, 0);
 
         let failover = self.plan.failover;
         for persona in &self.plan.personas {
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
-            let rate_limit = if entry.short_waits > 0 { millis(failover.wait_out) } else { RETRY_AFTER_MISS_MS };
+            let rate_limit =
+                if entry.short_waits > 0 { millis(failover.max_rate_limit_wait) } else { RETRY_AFTER_MISS_MS };
             let longest_wait = entry.interval_ms(persona).max(rate_limit);
-            limit(&mut entry.due, longest_wait);
-            limit(&mut entry.last_own_success, 0);
+            clamp(&mut entry.due, longest_wait);
+            clamp(&mut entry.last_own_success, 0);
             if let Some(away) = &mut entry.away {
-                limit(&mut away.since, 0);
+                clamp(&mut away.since, 0);
             }
             for cooldown in &mut entry.cooldowns {
-                limit(&mut cooldown.at, 0);
-                limit(&mut cooldown.until, millis(persona.blocked_retry_max));
+                clamp(&mut cooldown.at, 0);
+                clamp(&mut cooldown.until, millis(persona.blocked_retry_max));
             }
         }
     }
@@ -91,7 +92,7 @@ impl Scheduler<'_> {
     /// Lets ticks be retried at once after the operator releases a persona or its wrapper restarts. This ends the
     /// persona's earlier cool-downs, and those that keep other personas from using its wrapper.
     fn apply_releases_and_restarts(&self, state: &mut PostsState) {
-        let SchedulerFacts { now, started, released, .. } = self.facts;
+        let SchedulerFacts { now_ms: now, wrapper_started_at: started, released_at: released, .. } = self.facts;
         // Ignore release and start times that lie in the future. They would be later than every new cool-down, and so
         // end it at once.
         let past = |times: &BTreeMap<String, u64>, name: &str| times.get(name).copied().filter(|at| at <= now);
@@ -130,12 +131,12 @@ impl Scheduler<'_> {
 
     /// Takes over the warden's holds and quarantines, starts cool-downs for broken wrappers, brings forward the ticks
     /// that test a repair, and opens or closes incidents.
-    fn apply_committee_report(&self, state: &mut PostsState, committee: &CommitteeReport) {
-        let known = &mut state.orders;
-        let seen = &committee.orders;
-        let differs = seen.holds != known.holds || seen.quarantined != known.quarantined;
-        if seen.seen_at >= known.seen_at && differs {
-            known.clone_from(seen);
+    fn apply_warden_report(&self, state: &mut PostsState, committee: &WardenHealthReport) {
+        let saved = &mut state.orders;
+        let reported = &committee.orders;
+        let differs = reported.holds != saved.holds || reported.quarantined != saved.quarantined;
+        if reported.seen_at >= saved.seen_at && differs {
+            saved.clone_from(reported);
         }
 
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
@@ -144,32 +145,33 @@ impl Scheduler<'_> {
             if matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped)) {
                 continue;
             }
-            let Some(own) = persona.placements.iter().find(|placement| placement.own) else { continue };
+            let Some(own_placement) = persona.placements.iter().find(|placement| placement.own) else { continue };
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
 
-            let has_recovered = self.facts.now < entry.last_own_success.saturating_add(VERDICT_LAG_MS);
-            if !has_recovered && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(own)) {
-                self.start_cooldown(persona, entry, own, FailoverCause::Broken, None, None);
-                if persona.placements.iter().any(|placement| placement.member != own.member) {
-                    entry.due = entry.due.min(self.facts.now);
+            let has_recovered = self.facts.now_ms < entry.last_own_success.saturating_add(VERDICT_LAG_MS);
+            if !has_recovered && !entry.cooldowns.iter().any(|cooldown| cooldown.applies_to_placement(own_placement)) {
+                self.start_cooldown(persona, entry, own_placement, FailoverCause::Broken, None, None);
+                let can_fail_over = persona.placements.iter().any(|placement| placement.member != own_placement.member);
+                if can_fail_over {
+                    entry.due = entry.due.min(self.facts.now_ms);
                 }
             }
         }
 
-        for (name, repair) in &committee.repairs {
+        for (name, repair) in &committee.untested_repairs {
             let Some(entry) = state.personas.get_mut(name).filter(|entry| entry.running.is_none()) else { continue };
             let is_handled =
                 entry.tested_repair.as_ref() == Some(repair) || entry.prompted_repair.as_ref() == Some(repair);
             if !is_handled {
                 entry.prompted_repair = Some(repair.clone());
-                entry.due = entry.due.min(self.facts.now);
+                entry.due = entry.due.min(self.facts.now_ms);
             }
         }
 
         for incident in state.incidents.values_mut() {
             incident.open = false;
         }
-        for spent in &committee.spent {
+        for spent in &committee.unrepairable {
             let incident = state.incidents.entry(spent.subject.clone()).or_default();
             if incident.episode != spent.episode {
                 *incident =

@@ -5,7 +5,7 @@ mod persona;
 mod prompts;
 
 use crate::layout::{self, MAX_POSTS, MIN_POSTS};
-use crate::plan::{FailoverTiming, PostsPlan, Rotation, RotationDimension};
+use crate::plan::{FailoverTiming, PostsPlan, RotationDimension, RotationSettings};
 use crate::settings::PostsConfig;
 use crate::settings::fragments::{FailoverFragment, PostsInputs, RotationFragment};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub fn check(
     subjects: &mut BTreeMap<SubjectName, SubjectPolicy>,
     plain_unit: &SubjectPolicy,
 ) -> Result<Option<PostsConfig>, ConfigError> {
-    if !inputs.any(|file| file.posts.is_some()) {
+    if !inputs.any_file(|file| file.posts.is_some()) {
         for (id, member) in members {
             if persona::has_post_tables(inputs, id.as_str()) {
                 let note = "its preferences, compatibility and identity have no effect without [posts]";
@@ -41,7 +41,7 @@ pub fn check(
 
     let written = inputs.last_value(|file| file.posts?.count.as_ref());
     let count = written.as_ref().map_or(MIN_POSTS, |at| *at.value);
-    let refuse = |message: String| inputs.error_at(written.as_ref().map(|at| &at.place), message);
+    let refuse = |message: String| inputs.error_at(written.as_ref().map(|at| &at.location), message);
     if !(MIN_POSTS..=MAX_POSTS).contains(&count) {
         return Err(refuse(format!("count = {count}: a node has from {MIN_POSTS} to {MAX_POSTS} guard posts")));
     }
@@ -56,17 +56,17 @@ pub fn check(
     let presets = lines::member_presets(inputs, members);
     let catalogue = lines::build_catalogue(inputs, members)?;
     let plan = PostsPlan {
-        count,
+        post_count: count,
         personas: Vec::new(),
-        line_limits: lines::check_line_limits(inputs)?,
-        rotation: check_rotation(&inputs.table(|file| file.posts?.rotation.as_ref()))?,
-        failover: check_failover(&inputs.table(|file| Some(&file.posts?.failover)))?,
-        refused: Vec::new(),
+        line_limits: lines::check_model_line_limits(inputs)?,
+        rotation: check_rotation(&inputs.subtable(|file| file.posts?.rotation.as_ref()))?,
+        failover: check_failover(&inputs.subtable(|file| Some(&file.posts?.failover)))?,
+        refused_placements: Vec::new(),
         ticks_diagnose: true,
     };
     let mut config = PostsConfig { plan, catalogue, profiles: BTreeMap::new(), presets, uid, notes: Vec::new() };
 
-    let mut names: Vec<_> = inputs.map_keys(|file| file.personas).into_iter().collect();
+    let mut names: Vec<_> = inputs.keys_with_locations(|file| file.personas).into_iter().collect();
     // Personas with a member of their own come first.
     names.sort_by_key(|(name, _)| members.keys().all(|member| member.as_str() != *name));
     for (name, header) in &names {
@@ -111,8 +111,9 @@ fn add_post_subject(
     Ok(())
 }
 
-fn check_rotation(table: &MergedTable<&RotationFragment>) -> Result<Option<Rotation>, ConfigError> {
-    let is_configured = table.any(|_| true);
+/// Validates `[posts.rotation]`. `None` if no file has that table. By default, only the personas rotate.
+fn check_rotation(table: &MergedTable<&RotationFragment>) -> Result<Option<RotationSettings>, ConfigError> {
+    let is_configured = table.any_file(|_| true);
     if !is_configured {
         return Ok(None);
     }
@@ -126,7 +127,7 @@ fn check_rotation(table: &MergedTable<&RotationFragment>) -> Result<Option<Rotat
     };
     let interval = duration_in_range(table.get(|rotation| &rotation.interval), DAY, MIN_INTERVAL..=366 * DAY)?;
     let policy = table.get(|rotation| &rotation.policy).map(|at| *at.value).unwrap_or_default();
-    Ok(Some(Rotation { interval, dimensions, policy }))
+    Ok(Some(RotationSettings { interval, dimensions, policy }))
 }
 
 fn check_failover(table: &MergedTable<&FailoverFragment>) -> Result<FailoverTiming, ConfigError> {
@@ -136,6 +137,10 @@ fn check_failover(table: &MergedTable<&FailoverFragment>) -> Result<FailoverTimi
         retry,
         retry_max: duration_in_range(table.get(|keys| &keys.retry_max), default.retry_max.max(retry), retry..=DAY)?,
         min_stay: duration_in_range(table.get(|keys| &keys.min_stay), default.min_stay, Duration::ZERO..=7 * DAY)?,
-        wait_out: duration_in_range(table.get(|keys| &keys.wait_out), default.wait_out, Duration::ZERO..=DAY)?,
+        max_rate_limit_wait: duration_in_range(
+            table.get(|keys| &keys.wait_out),
+            default.max_rate_limit_wait,
+            Duration::ZERO..=DAY,
+        )?,
     })
 }

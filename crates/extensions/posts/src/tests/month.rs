@@ -71,8 +71,8 @@ fn simulate(scheduled: bool) -> Totals {
     // count only periods in which a vendor was available.
     let mut gaps: [Option<(u64, u64)>; 3] = [None; 3];
 
-    while world.facts.now < START + MONTH {
-        let now = world.facts.now;
+    while world.facts.now_ms < START + MONTH {
+        let now = world.facts.now_ms;
         world.step(&mut |claim, now| match outage(&claim.placement.model_line, now) {
             Some(outage) => (FAILED_TICK + REACTION, outage.reading),
             None => ((10 + dice.below(41)) * SECOND, reading::GOOD),
@@ -107,7 +107,7 @@ fn simulate(scheduled: bool) -> Totals {
                 }
             }
         }
-        world.facts.now = next;
+        world.facts.now_ms = next;
     }
 
     totals.unstaffed += gaps.iter().flatten().map(|(since, _)| totals.available / 3 - since).sum::<u64>();

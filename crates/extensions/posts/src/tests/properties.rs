@@ -2,9 +2,9 @@
 //! it.
 
 use super::world::{MEMBERS, SECOND, Tick, World, catalogue, lines, plan};
-use crate::catalogue::{Catalogue, PlacementPreferences};
+use crate::catalogue::{PlacementCatalogue, PlacementPreferences};
 use crate::facts::{ALL_SUBJECTS, PauseReason};
-use crate::plan::{DailyLimits, Rotation, RotationDimension, RotationPolicy, Tier, millis};
+use crate::plan::{DailyLimits, RotationDimension, RotationPolicy, RotationSettings, Tier, millis};
 use crate::scheduler::{Scheduler, TickOutcome};
 use crate::state::TickClaim;
 use rand_chacha::ChaCha8Rng;
@@ -51,7 +51,7 @@ fn for_each_seed(mut check: impl FnMut(&mut Dice)) {
     }
 }
 
-fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, PlacementPreferences>) {
+fn random_node(dice: &mut Dice) -> (World, PlacementCatalogue, BTreeMap<&'static str, PlacementPreferences>) {
     let mut catalogue = catalogue();
     catalogue.members[0].harnesses.push("agy".into());
     for (_, line, _) in MEMBERS {
@@ -74,15 +74,15 @@ fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, Pla
     }
 
     let mut plan = plan(&catalogue, &wanted.clone().into_iter().collect::<Vec<_>>());
-    plan.count += dice.below(plan.personas.len() as u64 - 2) as u32;
-    plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::from_secs(dice.below(40)));
+    plan.post_count += dice.below(plan.personas.len() as u64 - 2) as u32;
+    plan.personas.iter_mut().for_each(|persona| persona.tick_interval = Duration::from_secs(dice.below(40)));
     plan.failover.retry = Duration::from_secs(20);
     plan.failover.min_stay = Duration::from_secs(dice.below(200));
     (World::new(plan), catalogue, wanted)
 }
 
-fn random_rotation(dice: &mut Dice) -> Rotation {
-    Rotation {
+fn random_rotation(dice: &mut Dice) -> RotationSettings {
+    RotationSettings {
         interval: Duration::from_secs(1 + dice.below(100)),
         dimensions: dice.some(&[
             RotationDimension::Persona,
@@ -125,9 +125,9 @@ fn disturb(world: &mut World, dice: &mut Dice) {
         1 => world.facts.paused.clear(),
         2 => toggle(&mut world.committee().broken, member, is_bad),
         3 => toggle(&mut world.committee().orders.quarantined, member, is_bad),
-        4 => toggle(&mut world.facts.running, member, !is_bad),
+        4 => toggle(&mut world.facts.running_wrappers, member, !is_bad),
         // Make a guard post stop or resume responding. A tick that it has started keeps running.
-        5 | 6 => toggle(&mut world.facts.live_posts, 1 + dice.below(world.plan.count.into()) as u32, !is_bad),
+        5 | 6 => toggle(&mut world.facts.live_posts, 1 + dice.below(world.plan.post_count.into()) as u32, !is_bad),
         7 if !world.running.is_empty() => {
             let killed = world.running.remove(0);
             let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
@@ -150,7 +150,7 @@ fn disturb(world: &mut World, dice: &mut Dice) {
     }
 }
 
-fn assert_accepted(claim: &TickClaim, catalogue: &Catalogue, wanted: &PlacementPreferences) {
+fn assert_accepted(claim: &TickClaim, catalogue: &PlacementCatalogue, wanted: &PlacementPreferences) {
     let placement = &claim.placement;
     let member = catalogue.members.iter().find(|member| member.name == placement.member).unwrap();
     assert!(member.vendor == placement.model_line && member.harnesses.contains(&placement.harness), "{claim:?}");
@@ -192,12 +192,12 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
             }
 
             for (index, Tick { claim: a, .. }) in world.running.iter().enumerate() {
-                assert!(world.state.claims().any(|claim| claim == a), "a running tick lost its claim: {a:?}");
+                assert!(world.state.running_claims().any(|claim| claim == a), "a running tick lost its claim: {a:?}");
                 for Tick { claim: b, .. } in &world.running[..index] {
                     assert!(a.persona != b.persona && a.post != b.post && a.placement.member != b.placement.member);
                 }
             }
-            world.facts.now += dice.below(10) * SECOND;
+            world.facts.now_ms += dice.below(10) * SECOND;
         }
 
         assert!(world.log.iter().filter(|tick| tick.claim.persona == "lior").count() <= 15);
@@ -217,7 +217,7 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
 
         let longest_tick = 20 * SECOND;
         let mut paused = false;
-        let mut waiting_since = world.facts.now;
+        let mut waiting_since = world.facts.now_ms;
         for _ in 0..STEPS {
             if dice.below(40) == 0 {
                 paused = !paused;
@@ -230,17 +230,17 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
                 (dice.below(longest_tick), if is_ottos_own || dice.below(2) == 0 { reading::GOOD } else { hostile })
             });
 
-            let now = world.facts.now;
+            let now = world.facts.now_ms;
             if let Some(tick) = world.log[world.log.len() - began..].iter().find(|tick| tick.claim.persona == "otto") {
                 assert_eq!(tick.claim.placement.member, "otto", "a hold or another vendor caused a failover");
-                waiting_since = tick.ends + millis(world.plan.personas[1].interval);
+                waiting_since = tick.ends + millis(world.plan.personas[1].tick_interval);
             }
 
             waiting_since = if paused { waiting_since.max(now) } else { waiting_since };
             // otto waits for at most three other ticks: one by the reserve persona that took over otto's post, and two
             // by personas that share otto's wrapper.
             assert!(now <= waiting_since + 3 * (longest_tick + 4 * SECOND), "otto is starved");
-            world.facts.now += 2 * SECOND;
+            world.facts.now_ms += 2 * SECOND;
         }
     });
 }
@@ -252,7 +252,11 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
 
     for_each_seed(|dice| {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]));
-        world.plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::from_secs(1 + dice.below(30)));
+        world
+            .plan
+            .personas
+            .iter_mut()
+            .for_each(|persona| persona.tick_interval = Duration::from_secs(1 + dice.below(30)));
         world.plan.failover.retry = Duration::from_secs(15 + dice.below(30));
         let min_stay = dice.below(100) * SECOND;
         world.plan.failover.min_stay = Duration::from_millis(min_stay);
@@ -264,7 +268,7 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
                 let fails = is_down && claim.placement.member == "otto";
                 ((1 + dice.below(10)) * SECOND, if fails { reading::environment(Reason::Auth) } else { reading::GOOD })
             });
-            world.facts.now += SECOND;
+            world.facts.now_ms += SECOND;
         }
 
         let ottos: Vec<_> = world.log.iter().filter(|tick| tick.claim.persona == "otto").collect();

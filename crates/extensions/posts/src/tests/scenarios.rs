@@ -2,8 +2,8 @@
 
 use super::world::{MINUTE, SECOND, START, Tick, World, catalogue, lines, plan};
 use crate::catalogue::PlacementPreferences;
-use crate::facts::{PauseReason, SpentLadder};
-use crate::plan::{DailyLimits, Rotation, RotationDimension, RotationPolicy, Tier};
+use crate::facts::{PauseReason, UnrepairableSubject};
+use crate::plan::{DailyLimits, RotationDimension, RotationPolicy, RotationSettings, Tier};
 use crate::scheduler::{Scheduler, TickOutcome, TickResult};
 use crate::state::{DailyUsage, TickClaim};
 use std::collections::BTreeSet;
@@ -35,8 +35,8 @@ fn starts(ticks: &[Tick], persona: &str, line: &str) -> Vec<u64> {
     matching.map(|tick| (tick.began - START) / SECOND).collect()
 }
 
-fn rotation(dimensions: &[RotationDimension], policy: RotationPolicy) -> Option<Rotation> {
-    Some(Rotation { interval: Duration::from_secs(130), dimensions: dimensions.into(), policy })
+fn rotation(dimensions: &[RotationDimension], policy: RotationPolicy) -> Option<RotationSettings> {
+    Some(RotationSettings { interval: Duration::from_secs(130), dimensions: dimensions.into(), policy })
 }
 
 #[test]
@@ -90,12 +90,12 @@ fn the_release_command_or_a_wrapper_restart_triggers_one_immediate_vendor_retry(
     for wanted in [&["anthropic"][..], &["anthropic", "openai"]] {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(wanted))]));
         let mut tries = world.run(30 * SECOND, fails_on("anthropic", quota));
-        world.facts.released.insert("otto".into(), world.facts.now);
+        world.facts.released_at.insert("otto".into(), world.facts.now_ms);
         tries.extend(world.run(30 * SECOND, fails_on("anthropic", quota)));
-        world.facts.released.insert("otto".into(), u64::MAX);
-        world.facts.started.insert("lior".into(), world.facts.now);
+        world.facts.released_at.insert("otto".into(), u64::MAX);
+        world.facts.wrapper_started_at.insert("lior".into(), world.facts.now_ms);
         tries.extend(world.run(30 * SECOND, fails_on("anthropic", quota)));
-        world.facts.started.insert("otto".into(), world.facts.now);
+        world.facts.wrapper_started_at.insert("otto".into(), world.facts.now_ms);
         tries.extend(world.run(30 * SECOND, good));
         assert_eq!(starts(&tries, "otto", "anthropic"), [0, 30, 90], "{wanted:?}");
         assert_eq!(world.board().posts[1].why, "home assignment");
@@ -107,7 +107,7 @@ fn a_restart_does_not_move_a_persona_back_to_a_broken_wrapper() {
     let mut world = otto_may_use_openai();
     world.committee().broken.insert("otto".into());
     world.run(10 * SECOND, good);
-    world.facts.started.insert("otto".into(), world.facts.now);
+    world.facts.wrapper_started_at.insert("otto".into(), world.facts.now_ms);
     assert!(starts(&world.run(5 * MINUTE, good), "otto", "anthropic").is_empty());
 }
 
@@ -116,11 +116,11 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
     let mut world = World::new(plan(&catalogue(), &[]));
     let claim = world.run(SECOND, good).remove(0).claim;
     let ended = |reading, skipped| {
-        let pace = TickPace { skipped, ..TickPace::default() };
+        let pace = TickPace { was_skipped: skipped, ..TickPace::default() };
         TickOutcome::Ended(TickResult {
-            reading,
+            classification: reading,
             error: None,
-            used: UsageCounts::default(),
+            usage: UsageCounts::default(),
             pace,
             diagnosis: Vec::new(),
         })
@@ -161,7 +161,7 @@ fn failed_ticks_cause_failover_only_once_a_quorum_finds_the_wrapper_broken() {
     world.committee().broken.insert("otto".into());
     assert_eq!(starts(&world.run(30 * SECOND, good), "otto", "openai"), [150]);
 
-    world.committee().repairs.insert("otto".into(), "first restart".into());
+    world.committee().untested_repairs.insert("otto".into(), "first restart".into());
     let ticks = world.run(3 * MINUTE, fails_on("anthropic", BROKEN));
     assert_eq!(starts(&ticks, "otto", "anthropic"), [180], "each repair gets one tick as proof, within min_stay too");
     assert_eq!(starts(&ticks, "otto", "openai")[0], 185);
@@ -225,7 +225,7 @@ fn an_outage_seen_by_a_visiting_persona_does_not_fail_over_the_wrappers_own_pers
 #[test]
 fn a_wrapper_alternates_between_its_own_persona_and_visiting_personas() {
     let mut plan = plan(&catalogue(), &[("lior", lines(&["openai"])), ("otto", lines(&["openai"]))]);
-    plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::ZERO);
+    plan.personas.iter_mut().for_each(|persona| persona.tick_interval = Duration::ZERO);
     let ticks = World::new(plan).run(40 * SECOND, good);
     let order: Vec<_> = ticks.iter().map(|tick| tick.claim.persona.as_str()).collect();
     assert_eq!(order, ["vera", "lior", "vera", "otto", "vera", "lior", "vera", "otto"]);
@@ -235,14 +235,14 @@ fn a_wrapper_alternates_between_its_own_persona_and_visiting_personas() {
 fn daily_limits_reset_each_day_and_visiting_personas_get_half_of_a_vendors_limit() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
     plan.personas[0].limits = DailyLimits { ticks: None, tokens: None, cost_usd: Some(1.0) };
-    plan.personas[1].interval = Duration::ZERO;
+    plan.personas[1].tick_interval = Duration::ZERO;
     plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(10), tokens: None, cost_usd: None });
     let mut world = World::new(plan);
     for _day in 0..2 {
         let ticks = world.run(20 * MINUTE, good);
         let count = |persona| ticks.iter().filter(|tick| tick.claim.persona == persona).count();
         assert_eq!(["lior", "otto", "vera"].map(count), [4, 5, 5]);
-        world.facts.now += 24 * 60 * MINUTE;
+        world.facts.now_ms += 24 * 60 * MINUTE;
     }
 }
 
@@ -271,7 +271,7 @@ fn a_spare_persona_takes_the_post_of_a_stopped_persona_and_gives_it_back() {
 fn freeze(world: &mut World, member: &str) -> Vec<Tick> {
     world.facts.paused.insert(member.into(), PauseReason::Stopped);
     for tick in world.running.iter_mut().filter(|tick| tick.claim.placement.member == member) {
-        tick.ends = world.facts.now + MINUTE;
+        tick.ends = world.facts.now_ms + MINUTE;
     }
     world.run(MINUTE, good)
 }
@@ -325,7 +325,7 @@ fn every_rotation_policy_eventually_uses_every_persona_vendor_model_tier_and_cli
         assert_eq!(ticks.iter().map(|tick| &tick.claim.persona).collect::<BTreeSet<_>>().len(), 4, "{policy:?}");
         assert!(ticks.iter().all(|t| t.claim.placement == plan.persona(&t.claim.persona).unwrap().placements[0]));
 
-        plan.count = 4;
+        plan.post_count = 4;
         plan.rotation =
             rotation(&[RotationDimension::ModelLine, RotationDimension::Tier, RotationDimension::Harness], policy);
         let ticks = World::new(plan.clone()).run(90 * MINUTE, good);
@@ -341,7 +341,7 @@ fn every_rotation_policy_eventually_uses_every_persona_vendor_model_tier_and_cli
 fn ticks_continue_after_the_clock_is_set_back_a_year() {
     let mut world = otto_may_use_openai();
     world.run(10 * SECOND, good);
-    world.facts.now -= 365 * 24 * 60 * MINUTE;
+    world.facts.now_ms -= 365 * 24 * 60 * MINUTE;
     assert_eq!(world.run(62 * SECOND, good).len(), 3);
 }
 
@@ -349,15 +349,16 @@ fn ticks_continue_after_the_clock_is_set_back_a_year() {
 fn one_healthy_persona_of_another_vendor_diagnoses_an_incident() {
     let mut world = otto_may_use_openai();
     world.run(MINUTE, fails_on("anthropic", OUTAGE));
-    let spent = SpentLadder { subject: "lior".into(), episode: "1.4".into(), vendor: Some("google-gemini".into()) };
-    world.committee().spent.push(spent);
+    let spent =
+        UnrepairableSubject { subject: "lior".into(), episode: "1.4".into(), vendor: Some("google-gemini".into()) };
+    world.committee().unrepairable.push(spent);
     world.diagnosis = vec!["the disk is full".into()];
     let ticks = world.run(5 * MINUTE, good);
     let asked: Vec<_> = ticks.iter().filter(|tick| tick.claim.incident.is_some()).map(|t| &t.claim.persona).collect();
     assert_eq!(asked, ["vera"]);
     assert_eq!(world.board().incidents[0].diagnosis.as_ref().unwrap().lines, ["the disk is full"]);
 
-    world.committee().spent[0].episode = "1.9".into();
+    world.committee().unrepairable[0].episode = "1.9".into();
     world.diagnosis.clear();
     let asked = world.run(10 * MINUTE, good).iter().filter(|tick| tick.claim.incident.is_some()).count();
     assert_eq!(asked, 3, "it gives up on personas that write nothing");
@@ -400,10 +401,10 @@ fn a_skipped_tick_neither_counts_towards_the_daily_limit_nor_ends_a_cooldown() {
     plan.personas[1].limits = DailyLimits { ticks: Some(2), tokens: None, cost_usd: None };
     let mut world = World::new(plan);
     world.run(10 * SECOND, fails_on("anthropic", OUTAGE));
-    world.pace.skipped = true;
+    world.pace.was_skipped = true;
     assert_eq!(starts(&world.run(4 * MINUTE, good), "otto", "anthropic"), [65, 130, 195]);
     assert_eq!(world.board().cooldowns.len(), 1);
-    world.pace.skipped = false;
+    world.pace.was_skipped = false;
     assert_eq!(starts(&world.run(10 * MINUTE, good), "otto", "anthropic"), [260]);
     assert_eq!(world.board().cooldowns, []);
 }
@@ -416,16 +417,16 @@ fn a_failure_is_confirmed_when_the_wrapper_asks_and_a_repair_is_tested_at_once()
 
     world.pace.confirm_in = None;
     world.run(10 * SECOND, fails_on("anthropic", BROKEN));
-    world.committee().repairs.insert("otto".into(), "rollback".into());
+    world.committee().untested_repairs.insert("otto".into(), "rollback".into());
     assert_eq!(starts(&world.run(MINUTE, good), "otto", "anthropic"), [20]);
 }
 
 #[test]
 fn a_wrappers_request_to_slow_down_lengthens_only_the_next_wait() {
     let mut world = World::new(plan(&catalogue(), &[]));
-    world.pace.slow_down = 8;
+    world.pace.slow_down_factor = 8;
     world.run(10 * SECOND, good);
-    world.pace.slow_down = 1;
+    world.pace.slow_down_factor = 1;
     assert_eq!(starts(&world.run(10 * MINUTE, good), "otto", "anthropic"), [485, 550]);
 }
 

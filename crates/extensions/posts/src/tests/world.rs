@@ -1,8 +1,8 @@
 //! A node in virtual time: the real scheduler with simulated posts and vendors.
 
 use crate::board::PostsBoard;
-use crate::catalogue::{Catalogue, CatalogueMember, PlacementPreferences};
-use crate::facts::{CommitteeReport, SchedulerFacts};
+use crate::catalogue::{CatalogueMember, PlacementCatalogue, PlacementPreferences};
+use crate::facts::{SchedulerFacts, WardenHealthReport};
 use crate::plan::{DailyLimits, FailoverTiming, PersonaPlan, PostsPlan};
 use crate::scheduler::{Scheduler, TickOutcome, TickResult};
 use crate::state::{BootDeadline, PostsState, TickClaim};
@@ -19,13 +19,13 @@ pub(crate) const START: u64 = 1_767_225_600_000;
 pub(crate) const SECOND: u64 = 1000;
 pub(crate) const MINUTE: u64 = 60 * SECOND;
 
-pub fn catalogue() -> Catalogue {
+pub fn catalogue() -> PlacementCatalogue {
     let member = |(name, vendor, harness): (&str, &str, &str)| CatalogueMember {
         name: name.into(),
         vendor: vendor.into(),
         harnesses: vec![harness.into()],
     };
-    Catalogue { members: MEMBERS.map(member).into(), ..Catalogue::default() }
+    PlacementCatalogue { members: MEMBERS.map(member).into(), ..PlacementCatalogue::default() }
 }
 
 pub fn lines(names: &[&str]) -> PlacementPreferences {
@@ -37,7 +37,7 @@ pub fn lines(names: &[&str]) -> PlacementPreferences {
 
 /// A scheduling plan with three guard posts and the default failover settings. `wanted` gives preferences by persona
 /// name; all other personas have none.
-pub fn plan(catalogue: &Catalogue, wanted: &[(&str, PlacementPreferences)]) -> PostsPlan {
+pub fn plan(catalogue: &PlacementCatalogue, wanted: &[(&str, PlacementPreferences)]) -> PostsPlan {
     let mut names: Vec<_> = catalogue.members.iter().map(|member| member.name.as_str()).collect();
     names.extend(wanted.iter().map(|(name, _)| *name).filter(|name| MEMBERS.iter().all(|member| member.0 != *name)));
     let persona = |name: &str| {
@@ -46,7 +46,7 @@ pub fn plan(catalogue: &Catalogue, wanted: &[(&str, PlacementPreferences)]) -> P
             name: name.to_owned(),
             vendor: catalogue.members.iter().find(|member| member.name == name).map(|member| member.vendor.clone()),
             placements: catalogue.placements(name, &preferences).unwrap(),
-            interval: Duration::from_secs(60),
+            tick_interval: Duration::from_secs(60),
             blocked_retry_max: BLOCKED_RETRY_MAX,
             limits: DailyLimits::default(),
         }
@@ -54,12 +54,12 @@ pub fn plan(catalogue: &Catalogue, wanted: &[(&str, PlacementPreferences)]) -> P
     let personas = names.into_iter().map(persona).collect();
     PostsPlan {
         ticks_diagnose: true,
-        count: 3,
+        post_count: 3,
         personas,
         line_limits: BTreeMap::new(),
         rotation: None,
         failover: FailoverTiming::default(),
-        refused: Vec::new(),
+        refused_placements: Vec::new(),
     }
 }
 
@@ -85,38 +85,38 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(plan: PostsPlan) -> Self {
         let facts = SchedulerFacts {
-            now: START,
-            live_posts: (1..=plan.count).collect(),
-            running: MEMBERS.iter().map(|member| member.0.to_owned()).collect(),
-            committee: Some(CommitteeReport::default()),
+            now_ms: START,
+            live_posts: (1..=plan.post_count).collect(),
+            running_wrappers: MEMBERS.iter().map(|member| member.0.to_owned()).collect(),
+            committee: Some(WardenHealthReport::default()),
             ..SchedulerFacts::default()
         };
         let (running, log, diagnosis) = Default::default();
         Self { plan, facts, state: PostsState::default(), running, log, diagnosis, pace: TickPace::default() }
     }
 
-    pub(crate) fn committee(&mut self) -> &mut CommitteeReport {
+    pub(crate) fn committee(&mut self) -> &mut WardenHealthReport {
         let committee = self.facts.committee.get_or_insert_default();
-        committee.orders.seen_at = self.facts.now;
+        committee.orders.seen_at = self.facts.now_ms;
         committee
     }
 
     pub(crate) fn board(&self) -> PostsBoard {
-        Scheduler { plan: &self.plan, facts: &self.facts }.board(&self.state)
+        Scheduler { plan: &self.plan, facts: &self.facts }.build_board(&self.state)
     }
 
     /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
     /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
     pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&TickClaim, u64) -> (u64, TickClassification)) -> usize {
         let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
-        let now = self.facts.now;
+        let now = self.facts.now_ms;
         scheduler.refresh(&mut self.state, now);
 
         for tick in self.running.extract_if(.., |tick| tick.ends <= now) {
             let result = TickResult {
-                reading: tick.reading,
+                classification: tick.reading,
                 error: None,
-                used: UsageCounts::from_run(None, 250_000),
+                usage: UsageCounts::from_run(None, 250_000),
                 pace: self.pace,
                 diagnosis: self.diagnosis.clone(),
             };
@@ -144,10 +144,10 @@ impl World {
         mut result: impl FnMut(&TickClaim, u64) -> TickClassification,
     ) -> Vec<Tick> {
         let first = self.log.len();
-        let end = self.facts.now + length;
-        while self.facts.now < end {
+        let end = self.facts.now_ms + length;
+        while self.facts.now_ms < end {
             self.step(&mut |claim, now| (5 * SECOND, result(claim, now)));
-            self.facts.now += SECOND;
+            self.facts.now_ms += SECOND;
         }
         self.log[first..].to_vec()
     }

@@ -1,6 +1,6 @@
 //! Counts the tables that have a limit. This comes before the other checks, some of which compare every pair of tables.
 
-use super::personas::has_no_member;
+use super::personas::has_no_wrapper;
 use crate::{ConfigError, Inputs};
 use zeta_bft_core::protocol::runbook::MAX_RUNBOOKS;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
@@ -8,12 +8,14 @@ use zeta_bft_posts::layout::{MAX_POSTS, MIN_POSTS};
 
 /// Rejects a configuration that has too many personas, subjects or runbooks.
 pub(super) fn check_table_counts(inputs: &Inputs) -> Result<(), ConfigError> {
-    let members = inputs.map_keys(|file| &file.personas).keys().filter(|name| !has_no_member(inputs, name)).count();
+    let members =
+        inputs.keys_with_locations(|file| &file.personas).keys().filter(|name| !has_no_wrapper(inputs, name)).count();
     // `[subjects."NAME/agent"]` adds no subject. Each member has two: its wrapper and its agent.
-    let named = inputs.map_keys(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
+    let named =
+        inputs.keys_with_locations(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
     let subjects = 2 * members + named + post_count(inputs);
     // One table can define several runbooks, so their reader counts them again.
-    let runbooks = inputs.map_keys(|file| &file.runbooks).len();
+    let runbooks = inputs.keys_with_locations(|file| &file.runbooks).len();
 
     for (what, count, limit) in [
         ("personas", members, MAX_AGENTS),
@@ -29,7 +31,7 @@ pub(super) fn check_table_counts(inputs: &Inputs) -> Result<(), ConfigError> {
 
 /// The number of guard posts, each of which is a subject. A `count` that is out of range is refused later.
 fn post_count(inputs: &Inputs) -> usize {
-    if !inputs.any(|file| file.posts.is_some()) {
+    if !inputs.any_file(|file| file.posts.is_some()) {
         return 0;
     }
 

@@ -23,9 +23,9 @@ pub(super) fn read_members(
     let agents = address(inputs.get(|file| &file.metrics.agents), loopback(9465));
     let wrappers = address(inputs.get(|file| &file.metrics.wrappers), loopback(9475));
 
-    let mut names = inputs.map_keys(|file| &file.personas);
-    for (name, _) in names.extract_if(.., |name, _| has_no_member(inputs, name)) {
-        checks::refuse_wrapper_keys(&inputs.table(|file| file.personas.get(name)), name)?;
+    let mut names = inputs.keys_with_locations(|file| &file.personas);
+    for (name, _) in names.extract_if(.., |name, _| has_no_wrapper(inputs, name)) {
+        checks::refuse_wrapper_keys(&inputs.subtable(|file| file.personas.get(name)), name)?;
     }
 
     let mut personas = BTreeMap::new();
@@ -36,11 +36,11 @@ pub(super) fn read_members(
             return header.refuse(format!("`{name}` is a reserved name: choose another name for this persona"));
         }
 
-        let table = inputs.table(|file| file.personas.get(name));
+        let table = inputs.subtable(|file| file.personas.get(name));
         let agent = address(table.get(|p| &p.agent_metrics), offset_address(agents, offsets[name]));
         let wrapper = address(table.get(|p| &p.wrapper_metrics), offset_address(wrappers, offsets[name]));
         let mut persona = checks::validate_persona(&table, name, &header, agent, wrapper)?;
-        if inputs.any(|file| file.posts.is_some()) {
+        if inputs.any_file(|file| file.posts.is_some()) {
             // With `[posts]`, the guard posts schedule the ticks and enforce the limits, so clear the wrapper's limits.
             persona.work.limits = DailyLimits::default();
         }
@@ -52,9 +52,9 @@ pub(super) fn read_members(
 
 /// Whether persona `name` has no wrapper or agent of its own, and only runs on other personas' CLIs. That is the case
 /// if `[posts]` is configured and the persona sets `preferences` but no `vendor`.
-pub(super) fn has_no_member(inputs: &Inputs, name: &str) -> bool {
-    inputs.any(|file| file.posts.is_some())
-        && inputs.any(|file| file.personas.get(name).is_some_and(|persona| persona.preferences.is_some()))
+pub(super) fn has_no_wrapper(inputs: &Inputs, name: &str) -> bool {
+    inputs.any_file(|file| file.posts.is_some())
+        && inputs.any_file(|file| file.personas.get(name).is_some_and(|persona| persona.preferences.is_some()))
         && inputs.last_value(|file| file.personas.get(name)?.vendor.as_ref()).is_none()
 }
 

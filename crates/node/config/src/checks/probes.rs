@@ -24,10 +24,10 @@ pub(super) fn from_inputs(
     timing: &Timing,
 ) -> Result<BTreeMap<SubjectName, Probe>, ConfigError> {
     let mut probes = BTreeMap::new();
-    for (name, header) in inputs.map_keys(|file| &file.subjects) {
+    for (name, header) in inputs.keys_with_locations(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
-        let keys = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
-        let has_probe = keys.any(|_| true);
+        let keys = inputs.subtable(|file| file.subjects.get(name)?.probe.as_ref());
+        let has_probe = keys.any_file(|_| true);
         if !has_probe {
             continue;
         }
@@ -80,27 +80,31 @@ fn read_target(
     let exec = keys.get(|p| &p.exec);
 
     let file_index = |place: &SourceLocation| keys.file_index(place);
-    let places =
-        [http.as_ref().map(|at| &at.place), tcp.as_ref().map(|at| &at.place), exec.as_ref().map(|at| &at.place)];
+    let places = [
+        http.as_ref().map(|at| &at.location),
+        tcp.as_ref().map(|at| &at.location),
+        exec.as_ref().map(|at| &at.location),
+    ];
     let last_file = places.into_iter().flatten().filter_map(file_index).max();
 
     let send = keys.get(|p| &p.send);
     let expect = keys.get(|p| &p.expect);
     let target = match (
-        http.filter(|at| file_index(&at.place) == last_file),
-        tcp.filter(|at| file_index(&at.place) == last_file),
-        exec.filter(|at| file_index(&at.place) == last_file),
+        http.filter(|at| file_index(&at.location) == last_file),
+        tcp.filter(|at| file_index(&at.location) == last_file),
+        exec.filter(|at| file_index(&at.location) == last_file),
     ) {
         (None, Some(at), None) => return tcp_target(&at, send, expect),
         (Some(at), None, None) => http_target(&at)?,
-        (None, None, Some(at)) => ProbeTarget::Exec { argv: at.absolute_command()? },
+        (None, None, Some(at)) => ProbeTarget::Exec { argv: at.to_absolute_argv()? },
         _ => {
             let message = format!("the probe of {name} needs exactly one of `http`, `tcp` and `exec`");
             return header.refuse(message);
         }
     };
 
-    match send.into_iter().chain(expect).find(|at| file_index(&at.place) >= last_file) {
+    // The target is not `tcp`. Refuse `send` and `expect`, unless they are from an earlier file, which it overrides.
+    match send.into_iter().chain(expect).find(|at| file_index(&at.location) >= last_file) {
         Some(at) => at.refuse("`send` and `expect` only apply to a `tcp` probe"),
         None => Ok(target),
     }
@@ -108,7 +112,7 @@ fn read_target(
 
 /// Parses the URL of an `http` probe.
 fn http_target(at: &Located<'_, String>) -> Result<ProbeTarget, ConfigError> {
-    let refuse = |message: &str| ConfigError::from(at.place.error(message));
+    let refuse = |message: &str| ConfigError::from(at.location.error(message));
     let malformed = || refuse("expected a URL such as http://127.0.0.1:8080/healthz");
     let url: Uri = at.value.parse().map_err(|_| malformed())?;
     let authority = match (url.scheme_str(), url.authority()) {
@@ -126,7 +130,7 @@ fn http_target(at: &Located<'_, String>) -> Result<ProbeTarget, ConfigError> {
         Some(query) => format!("{}?{query}", url.path()),
         None => url.path().to_owned(),
     };
-    Ok(ProbeTarget::Http { address: parse_loopback_address(&with_port, &at.place)?, host: host.to_owned(), path })
+    Ok(ProbeTarget::Http { address: parse_loopback_address(&with_port, &at.location)?, host: host.to_owned(), path })
 }
 
 /// Parses the address of a `tcp` probe, and checks its `send` and `expect` texts.
@@ -147,7 +151,7 @@ fn tcp_target(
         None => Ok(String::new()),
     };
     Ok(ProbeTarget::Tcp {
-        address: parse_loopback_address(at.value, &at.place)?,
+        address: parse_loopback_address(at.value, &at.location)?,
         send: text(send)?,
         expect: text(expect)?,
     })

@@ -38,9 +38,9 @@ pub(super) fn from_inputs(
     users: Option<&Users>,
     personas: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<BTreeMap<SubjectName, SubjectPolicy>, ConfigError> {
-    let mut builder = SubjectBuilder { inputs, paths, users, units: BTreeMap::new() };
+    let mut builder = SubjectBuilder { inputs, paths, users, subjects_by_unit: BTreeMap::new() };
     let mut subjects = BTreeMap::new();
-    let persona_places = inputs.map_keys(|file| &file.personas);
+    let persona_places = inputs.keys_with_locations(|file| &file.personas);
 
     for (id, persona) in personas {
         let header = &persona_places[id.as_str()];
@@ -57,7 +57,7 @@ pub(super) fn from_inputs(
         subjects.insert(SubjectName::agent(id), builder.apply_subject_table(&SubjectName::agent(id), header, default)?);
     }
 
-    for (name, place) in inputs.map_keys(|file| &file.subjects) {
+    for (name, place) in inputs.keys_with_locations(|file| &file.subjects) {
         let subject = SubjectName::new(name).map_err(|error| place.error(error.to_string()))?;
         let known = personas.keys().map(PersonaId::as_str).collect::<Vec<_>>();
         if let Some(persona) = name.strip_suffix("/agent") {
@@ -80,7 +80,7 @@ struct SubjectBuilder<'a> {
     inputs: &'a Inputs,
     paths: &'a Paths,
     users: Option<&'a Users>,
-    units: BTreeMap<String, SubjectName>,
+    subjects_by_unit: BTreeMap<String, SubjectName>,
 }
 
 impl SubjectBuilder<'_> {
@@ -93,7 +93,7 @@ impl SubjectBuilder<'_> {
     ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
         let name = id.as_str();
-        let table = inputs.table(|file| file.personas.get(name));
+        let table = inputs.subtable(|file| file.personas.get(name));
         let unit = table.get(|p| &p.unit);
         let user = table.get(|p| &p.user);
         let uid = table.get(|p| &p.uid);
@@ -116,6 +116,7 @@ impl SubjectBuilder<'_> {
             }
         }
 
+        let is_wrapper_or_agent = true;
         Ok(SubjectPolicy {
             kind: SubjectKind::Wrapper(id.clone()),
             vendor: Some(vendor.clone()),
@@ -124,13 +125,13 @@ impl SubjectBuilder<'_> {
                 unit,
                 format!("zeta-{id}.service"),
                 header,
-                true,
+                is_wrapper_or_agent,
             )?,
             uid: users::resolve_uid(self.users, user, uid, Some(users::default_wrapper_user(name)), header)?,
             exit_zero: ExitZero::Operator,
             ladder,
             budget: read_budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
-            written: WrittenKeys { ladder: is_ladder_written, ..WrittenKeys::default() },
+            written_keys: WrittenKeys { ladder: is_ladder_written, ..WrittenKeys::default() },
         })
     }
 
@@ -148,9 +149,10 @@ impl SubjectBuilder<'_> {
         let mut default = default_unit_policy();
         if *kind.value == KindWord::K3s {
             let role = zeta_bft_k3s::settings::keys::configured_role(&k3s::subject_keys(self.inputs, name));
-            let data = k3s::data_dir(self.inputs, name)?;
-            let grounds = self.grounds(data.as_deref());
-            let ladder = zeta_bft_k3s::settings::keys::default_ladder(role, &grounds.agent(), &grounds.datastore());
+            let data_dir = k3s::data_dir(self.inputs, name)?;
+            let directories = self.allowed_directories(data_dir.as_deref());
+            let ladder =
+                zeta_bft_k3s::settings::keys::default_ladder(role, &directories.agent(), &directories.datastore());
             let unit = zeta_bft_k3s::settings::keys::default_unit(role).to_owned();
             default = SubjectPolicy { kind: SubjectKind::K3s, unit, ladder, budget: Policy::K3S_BUDGET, ..default };
         }
@@ -171,16 +173,16 @@ impl SubjectBuilder<'_> {
             return at.refuse(format!("{subject} is a persona's agent: remove `kind`"));
         }
 
-        let table = inputs.table(|file| file.subjects.get(name));
+        let table = inputs.subtable(|file| file.subjects.get(name));
         let unit = table.get(|s| &s.unit);
         let user = table.get(|s| &s.user);
         let uid = table.get(|s| &s.uid);
         let ladder = table.last_list(|s| s.ladder.as_ref());
         let exit0 = table.get(|s| &s.exit0);
-        let probe = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
+        let probe = inputs.subtable(|file| file.subjects.get(name)?.probe.as_ref());
         let grace = probe.get(|p| &p.grace).or(table.get(|s| &s.grace));
         let grace = grace.map(|at| duration_in_range(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
-        let has_probe = probe.any(|_| true);
+        let has_probe = probe.any_file(|_| true);
         let written = WrittenKeys {
             exit0: exit0.is_some(),
             ladder: ladder.is_some(),
@@ -190,7 +192,7 @@ impl SubjectBuilder<'_> {
         };
 
         let default_user = default.kind.persona().map(|persona| users::default_agent_user(persona.as_str()));
-        let data = k3s::data_dir(inputs, name)?;
+        let data_dir = k3s::data_dir(inputs, name)?;
         Ok(SubjectPolicy {
             unit: self.reserve_unit_name(subject, unit, default.unit, header, is_agent)?,
             uid: users::resolve_uid(self.users, user, uid, default_user, header)?,
@@ -200,11 +202,11 @@ impl SubjectBuilder<'_> {
                 None => default.exit_zero,
             },
             ladder: match ladder {
-                Some(list) => self.read_ladder(&list, header, data.as_deref(), None)?,
+                Some(list) => self.read_ladder(&list, header, data_dir.as_deref(), None)?,
                 None => default.ladder,
             },
             budget: read_budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
-            written,
+            written_keys: written,
             ..default
         })
     }
@@ -219,7 +221,7 @@ impl SubjectBuilder<'_> {
         is_wrapper_or_agent: bool,
     ) -> Result<String, ConfigError> {
         let (unit, place) = match &written {
-            Some(at) => (full_unit_name(at.value), &at.place),
+            Some(at) => (full_unit_name(at.value), &at.location),
             None => (default, header),
         };
         if unit.is_empty() {
@@ -240,29 +242,36 @@ impl SubjectBuilder<'_> {
             return place
                 .refuse(format!("`{unit}` starts with `k3s`, so k3s-killall.sh would stop it: rename the unit"));
         }
-        if let Some(first) = self.units.insert(unit.clone(), subject.clone()) {
+        if let Some(first) = self.subjects_by_unit.insert(unit.clone(), subject.clone()) {
             return place.refuse(format!("{first} and {subject} both use unit {unit}: give each its own"));
         }
         Ok(unit)
     }
 
-    /// The directories in which steps may move or copy files aside. `data` is the configured k3s data directory.
-    fn grounds<'b>(&'b self, data: Option<&'b Path>) -> AllowedDirectories<'b> {
-        AllowedDirectories { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data_dir_or_default(data) }
+    /// The directories in which steps may move or copy files aside.
+    fn allowed_directories<'b>(&'b self, k3s_data_dir: Option<&'b Path>) -> AllowedDirectories<'b> {
+        AllowedDirectories {
+            state: self.paths.state(),
+            k3s: zeta_bft_k3s::settings::config::data_dir_or_default(k3s_data_dir),
+        }
     }
 
+    /// Reads a subject's list of repair steps. `persona` is set if the subject is that persona's wrapper.
     fn read_ladder(
         &self,
         list: &LocatedList<'_, Spanned<RungFragment>>,
         header: &SourceLocation,
-        data: Option<&Path>,
+        k3s_data_dir: Option<&Path>,
         persona: Option<&PersonaId>,
     ) -> Result<Vec<RungPolicy>, ConfigError> {
         if list.items.is_empty() || list.items.len() > MAX_STEPS {
             return header
                 .refuse(format!("a ladder must have 1 to {MAX_STEPS} steps; this one has {}", list.items.len()));
         }
-        list.items.iter().map(|rung| self.read_step(list, rung, self.grounds(data), persona)).collect()
+        list.items
+            .iter()
+            .map(|rung| self.read_step(list, rung, self.allowed_directories(k3s_data_dir), persona))
+            .collect()
     }
 
     /// Reads one step of a ladder, and rejects it if it is forbidden. `persona` is set if the ladder is a wrapper's.
@@ -270,12 +279,12 @@ impl SubjectBuilder<'_> {
         &self,
         list: &LocatedList<'_, Spanned<RungFragment>>,
         rung: &Spanned<RungFragment>,
-        grounds: AllowedDirectories<'_>,
+        allowed_directories: AllowedDirectories<'_>,
         persona: Option<&PersonaId>,
     ) -> Result<RungPolicy, ConfigError> {
         use ActionWord as Word;
         let rung = rung.get_ref();
-        let Located { value: word, place } = list.locate(&rung.action);
+        let Located { value: word, location: place } = list.locate(&rung.action);
         let consent = match list.locate_optional(&rung.consent).map(|at| *at.value) {
             Some(ConsentWord::QuorumAndOperator) => Consent::QuorumAndOperator,
             Some(ConsentWord::Quorum) | None => Consent::Quorum,
@@ -289,10 +298,10 @@ impl SubjectBuilder<'_> {
         let is_run = *word == Word::Run;
         let is_aside = matches!(word, Word::MoveAside | Word::CopyAside);
         for (key, written, is_allowed, owners) in [
-            ("argv", argv.as_ref().map(|at| &at.place), is_run, "`run`"),
-            ("user", user.as_ref().map(|at| &at.place), is_run, "`run`"),
-            ("limit", limit.as_ref().map(|at| &at.place), is_run || *word == Word::Rollback, "`run` and `rollback`"),
-            ("path", path.as_ref().map(|at| &at.place), is_aside, "`move-aside` and `copy-aside`"),
+            ("argv", argv.as_ref().map(|at| &at.location), is_run, "`run`"),
+            ("user", user.as_ref().map(|at| &at.location), is_run, "`run`"),
+            ("limit", limit.as_ref().map(|at| &at.location), is_run || *word == Word::Rollback, "`run` and `rollback`"),
+            ("path", path.as_ref().map(|at| &at.location), is_aside, "`move-aside` and `copy-aside`"),
         ] {
             if let Some(place) = written
                 && !is_allowed
@@ -314,7 +323,7 @@ impl SubjectBuilder<'_> {
             Word::CopyAside => Action::CopyAside { path: required_path()? },
             Word::Run => {
                 let Some(at) = &argv else { return place.refuse("this action needs an `argv`") };
-                let argv = at.absolute_command()?;
+                let argv = at.to_absolute_argv()?;
                 let limit = command_limit(limit, COMMAND_LIMIT)?;
                 if runs_as_persona(user, persona)? {
                     Action::RunAsPersona { program: argv[0].clone(), args: argv[1..].to_vec(), limit }
@@ -330,11 +339,11 @@ impl SubjectBuilder<'_> {
 
         let rung = RungPolicy { action, consent };
         let place = match (argv, path) {
-            (Some(argv), _) => argv.place,
-            (None, Some(path)) => path.place,
+            (Some(argv), _) => argv.location,
+            (None, Some(path)) => path.location,
             (None, None) => place,
         };
-        never::check_step(&rung, grounds).map_err(|error| place.error(error.to_string()))?;
+        never::check_step(&rung, allowed_directories).map_err(|error| place.error(error.to_string()))?;
         Ok(rung)
     }
 }
@@ -342,14 +351,19 @@ impl SubjectBuilder<'_> {
 /// Returns whether a `run` step's `user` is the persona rather than root. Only the persona that owns the ladder is
 /// allowed, so that votes about one subject never run a command as another persona.
 fn runs_as_persona(user: Option<Located<'_, String>>, persona: Option<&PersonaId>) -> Result<bool, ConfigError> {
-    let Some(Located { value, place }) = user else { return Ok(false) };
+    let Some(Located { value, location: place }) = user else { return Ok(false) };
+    if persona.is_some_and(|id| value == "persona" || value == id.as_str()) {
+        return Ok(true);
+    }
+    if value == "root" {
+        return Ok(false);
+    }
+
     let remark = match persona {
-        Some(id) if value == "persona" || value == id.as_str() => return Ok(true),
-        _ if value == "root" => return Ok(false),
         Some(id) => format!("expected `persona`, `{id}` or `root`"),
         None => "only steps in [personas.NAME] can run as a persona".to_owned(),
     };
-    place.refuse_with(format!("this step cannot run as `{value}`"), remark)
+    place.refuse_with_remark(format!("this step cannot run as `{value}`"), remark)
 }
 
 /// The default policy of a `kind = "unit"` subject, with an empty unit name. The ladder has several attempts, because a
@@ -365,7 +379,7 @@ pub(super) fn default_unit_policy() -> SubjectPolicy {
         exit_zero: ExitZero::Operator,
         ladder: quorum_ladder([Restart, ResetFailed, ResetFailed, ResetFailed, Page]),
         budget: Policy::PERSONA_BUDGET,
-        written: WrittenKeys::default(),
+        written_keys: WrittenKeys::default(),
     }
 }
 
@@ -374,12 +388,13 @@ fn quorum_ladder<const N: usize>(actions: [Action; N]) -> Vec<RungPolicy> {
     actions.map(|action| RungPolicy { action, consent: Consent::Quorum }).into()
 }
 
+/// Reads a subject's repair budget from the table that `table` selects in each file. Missing keys keep their `default`.
 fn read_budget<'a>(
     inputs: &'a Inputs,
     default: BudgetPolicy,
     table: impl Fn(&'a Fragment) -> Option<&'a BudgetFragment>,
 ) -> Result<BudgetPolicy, ConfigError> {
-    let table = inputs.table(table);
+    let table = inputs.subtable(table);
     let refills = Duration::from_secs(1)..=Duration::from_hours(30 * 24);
     Ok(BudgetPolicy {
         refill: duration_in_range(table.get(|budget| &budget.refill), default.refill, refills)?,
@@ -391,19 +406,19 @@ fn read_budget<'a>(
 /// Finds the repair limits that the configuration leaves at their defaults.
 pub(super) fn default_limits<'a>(inputs: &Inputs, subjects: impl Iterator<Item = &'a SubjectName>) -> DefaultLimits {
     let node_per_day = inputs.last_value(|file| file.policy.node_per_day.as_ref()).is_none();
-    let mut defaults = DefaultLimits { node_per_day, ..DefaultLimits::default() };
+    let mut defaults = DefaultLimits { is_node_limit_default: node_per_day, ..DefaultLimits::default() };
     for subject in subjects {
         let name = subject.as_str();
-        let table = inputs.table(|file| {
+        let table = inputs.subtable(|file| {
             let persona_budget = file.personas.get(name).map(|persona| &persona.budget);
             persona_budget.or(file.subjects.get(name).map(|subject| &subject.budget))
         });
         if table.get(|budget| &budget.per_day).is_some() {
             continue;
         }
-        defaults.per_day.insert(subject.clone());
+        defaults.subjects_with_default_per_day.insert(subject.clone());
         if table.get(|budget| &budget.capacity).is_none() && table.get(|budget| &budget.refill).is_none() {
-            defaults.budgets.insert(subject.clone());
+            defaults.subjects_with_default_budget.insert(subject.clone());
         }
     }
     defaults

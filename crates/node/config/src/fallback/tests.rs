@@ -3,7 +3,7 @@ use crate::loaded::{self, Daemon};
 use crate::wrapper::WrapperSettings;
 use crate::{default_up_toml, load, unapplied};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{last_valid_config, with_fallback};
+use zeta_bft_host::paths::{last_valid_config_path, with_config_fallback};
 
 struct Node {
     paths: Paths,
@@ -15,7 +15,7 @@ impl Node {
     /// Sets up a node in act mode, and saves its configuration as the last valid copy.
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let paths = with_fallback(Paths::below(dir.path()));
+        let paths = with_config_fallback(Paths::below(dir.path()));
         let text = default_up_toml(false);
         assert!(text.contains("mode = \"act\""));
         for directory in [&paths.conf_d(), paths.state()] {
@@ -30,14 +30,14 @@ impl Node {
         let signed =
             roster::sign(&settings, 1, zeta_bft_core::protocol::types::Digest([0; 32]), &keys, &Proto).unwrap();
         roster::write(&paths.roster(), &signed).unwrap();
-        save(&paths).unwrap();
+        save_last_valid_copy(&paths).unwrap();
         Self { paths, text, _dir: dir }
     }
 
     /// Writes a configuration file, then updates the last valid copy if the configuration is valid.
     fn write(&self, name: &str, text: &str) {
         fs::write(self.paths.config().join(name), text).unwrap();
-        save(&self.paths).unwrap();
+        save_last_valid_copy(&self.paths).unwrap();
     }
 
     fn per_day(&self) -> u32 {
@@ -73,7 +73,7 @@ fn files_that_are_missing_empty_or_do_not_match_the_roster_are_invalid() {
     let renamed = node.text.replace("personas.otto", "personas.oto");
     for text in ["", "\0", &renamed] {
         node.write("node.toml", text);
-        assert_eq!(find_fault(&node.paths).unwrap().substitute, SubstituteConfig::Copy, "{text}");
+        assert_eq!(find_fault(&node.paths).unwrap().substitute, SubstituteConfig::LastValid, "{text}");
         assert!(load(&node.paths).unwrap().personas.keys().any(|name| name.as_str() == "otto"));
     }
     fs::remove_file(node.paths.node_toml()).unwrap();
@@ -89,10 +89,10 @@ fn files_that_are_missing_empty_or_do_not_match_the_roster_are_invalid() {
 fn a_config_error_is_reported_if_the_last_valid_copy_is_unusable_too() {
     let node = Node::new();
     node.write("conf.d/typo.toml", "moed = 1");
-    let copy = fs::read_to_string(last_valid_config(&node.paths)).unwrap();
+    let copy = fs::read_to_string(last_valid_config_path(&node.paths)).unwrap();
     let newer = copy.replace("\"version\":1", "\"version\":2");
     for damaged in [&copy[..100], &newer, &copy.replace("personas.otto", "personas.oto")] {
-        fs::write(last_valid_config(&node.paths), damaged).unwrap();
+        fs::write(last_valid_config_path(&node.paths), damaged).unwrap();
         assert!(load(&node.paths).unwrap_err().to_string().contains("typo.toml:1"));
         assert_eq!(find_fault(&node.paths).unwrap().substitute, SubstituteConfig::None);
     }
@@ -160,7 +160,7 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     };
     let after = |seconds, warden: &_| {
         let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
-        let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(warden, &[])?, &node.paths, now)?;
+        let problem = unapplied::problem_if_overdue(unapplied::unapplied_edit_problem(warden, &[])?, &node.paths, now)?;
         Some((problem.kind.as_str(), problem.severity.as_str()))
     };
     let started = warden(&node.paths);
@@ -179,12 +179,17 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
         zeta_bft_status::problems::SurveyedNode { paths: paths.clone(), policy, undelivered: Default::default() };
     let otto = PersonaId::new("otto").unwrap();
     let wrapper = Daemon::Wrapper(otto.clone());
-    let start =
-        || loaded::publish_wrapper(paths, &otto, &WrapperSettings::for_persona(&load(paths).unwrap(), &otto).unwrap());
+    let start = || {
+        loaded::publish_wrapper_stamp(
+            paths,
+            &otto,
+            &WrapperSettings::for_persona(&load(paths).unwrap(), &otto).unwrap(),
+        )
+    };
     let after = |seconds| {
-        let running = [(wrapper.clone(), loaded::read(paths, &wrapper).unwrap())];
+        let running = [(wrapper.clone(), loaded::read_stamp(paths, &wrapper).unwrap())];
         let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
-        let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(&warden, &running)?, paths, now)?;
+        let problem = unapplied::problem_if_overdue(unapplied::unapplied_edit_problem(&warden, &running)?, paths, now)?;
         Some(format!("{}: {}", problem.severity.as_str(), problem.text))
     };
     let notice = Some("notice: the configuration was edited but not applied to otto's wrapper".to_owned());
@@ -193,7 +198,7 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
     assert_eq!(after(61), None);
     fs::write(paths.conf_d().join("a.toml"), "personas.otto.tick_interval = '1h'").unwrap();
     assert_eq!(after(61), None, "the edit has no date until it is saved");
-    save(paths).unwrap();
+    save_last_valid_copy(paths).unwrap();
     assert_eq!(after(0), None);
     assert_eq!(after(61), notice);
 

@@ -36,7 +36,7 @@ fn forbidden_repair_commands_are_rejected_in_any_spelling() {
 #[test]
 fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
     let grounds = AllowedDirectories { state: Path::new("/var/lib/zeta-bft"), k3s: Path::new("/var/lib/rancher/k3s") };
-    let check = |path, how| never::check_path(path, how, grounds);
+    let check = |path, how| never::check_aside_path(path, how, grounds);
     assert_eq!(check("/var/lib/rancher/k3s/agent/client-kubelet.key", AsideMode::Move), Ok(()));
     assert_eq!(check("/var/lib/rancher/k3s/server/db", AsideMode::Copy), Ok(()));
     assert_eq!(check("/var/lib/rancher/k3s/server/db/state.db-wal", AsideMode::Copy), Ok(()));

@@ -20,7 +20,7 @@ fn a_pattern_matches_whole_unit_names() {
         ("-.mount", "-.mount", true),
     ] {
         let settings = parse(&format!("ignored_units = ['{pattern}']\n{GOOD}"), "node.toml", &paths()).unwrap();
-        assert_eq!(settings.node_watch.ignores(unit), is_ignored, "{pattern}: {unit}");
+        assert_eq!(settings.node_watch.ignores_unit(unit), is_ignored, "{pattern}: {unit}");
     }
 }
 

@@ -29,7 +29,7 @@ fn page_destinations_merge_across_files_and_do_not_change_the_policy_digest() {
     assert_eq!(page.destinations(), [Destination::Alertmanager(0), Destination::Webhook, Destination::Program]);
     assert_eq!(settings.page.command.unwrap().limit, Duration::from_secs(60));
     assert_eq!(settings.policy, read(&[]).unwrap().0.policy);
-    assert_eq!(read(&files[..1]).unwrap().1.http_limit, Duration::from_secs(5));
+    assert_eq!(read(&files[..1]).unwrap().1.http_timeout, Duration::from_secs(5));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn the_page_unit_and_the_nixos_module_pass_on_every_secret() {
     let options = include_str!("../../../../../deploy/nixos/options.nix");
     for to in Destination::all() {
         let kinds = [(to != Destination::Program).then_some("url"), to.takes_token().then_some("token")];
-        for name in kinds.into_iter().flatten().map(|kind| format!("{}-{kind}", to.key())) {
+        for name in kinds.into_iter().flatten().map(|kind| format!("{}-{kind}", to.config_key())) {
             assert!(unit.contains(&format!("LoadCredential=page-{name}:/etc/zeta-bft/keys/page-{name}\n")), "{name}");
             assert!(unit.contains(&format!("SetCredential=page-{name}:")), "{name}");
             assert!(options.contains(&format!("\"{name}\"")), "{name}");
@@ -102,5 +102,5 @@ fn the_digests_time_is_checked_even_without_a_destination() {
 #[test]
 fn severities_reach_the_warden_even_without_a_destination() {
     let (_, page) = read(&["page_severities = true"]).unwrap();
-    assert!(page.routes().severities);
+    assert!(page.routes().has_severities);
 }

@@ -37,7 +37,7 @@ fn the_k3s_ladder_starts_by_moving_empty_key_files_aside_and_ends_with_a_page() 
         let name = SubjectName::new("k3s").unwrap();
         let ladder = settings.policy.subjects[&name].ladder.clone();
         for rung in &ladder {
-            never::check_step(rung, settings.grounds(&name)).unwrap();
+            never::check_step(rung, settings.allowed_directories(&name)).unwrap();
             assert_eq!(rung.consent, Consent::Quorum);
         }
         ladder.into_iter().map(|rung| rung.action).collect::<Vec<_>>()
@@ -96,12 +96,28 @@ fn the_built_in_timeouts_are_consistent() {
 fn a_limit_counts_as_written_even_if_it_equals_the_default() {
     let defaults = |lines| parse(&with(lines), "node.toml", &paths()).unwrap().default_limits;
     let plain = defaults("");
-    assert!(plain.node_per_day && plain.budgets.len() == 6 && plain.per_day.len() == 6, "{plain:?}");
+    assert!(
+        plain.is_node_limit_default
+            && plain.subjects_with_default_budget.len() == 6
+            && plain.subjects_with_default_per_day.len() == 6,
+        "{plain:?}"
+    );
 
     let written = defaults(
         "[personas.otto.budget]\ncapacity = 5\n[subjects.'vera/agent'.budget]\nper_day = 12\n[policy]\nnode_per_day = 30\n",
     );
-    let hard_caps: Vec<_> = plain.budgets.difference(&written.budgets).map(SubjectName::as_str).collect();
-    let daily: Vec<_> = plain.per_day.difference(&written.per_day).map(SubjectName::as_str).collect();
-    assert_eq!((hard_caps, daily, written.node_per_day), (vec!["otto", "vera/agent"], vec!["vera/agent"], false));
+    let hard_caps: Vec<_> = plain
+        .subjects_with_default_budget
+        .difference(&written.subjects_with_default_budget)
+        .map(SubjectName::as_str)
+        .collect();
+    let daily: Vec<_> = plain
+        .subjects_with_default_per_day
+        .difference(&written.subjects_with_default_per_day)
+        .map(SubjectName::as_str)
+        .collect();
+    assert_eq!(
+        (hard_caps, daily, written.is_node_limit_default),
+        (vec!["otto", "vera/agent"], vec!["vera/agent"], false)
+    );
 }

@@ -115,7 +115,7 @@ fn a_persona_cannot_fail_over_to_a_wrapper_that_would_not_run_its_prompt() {
     ] {
         let commands = format!("[personas.otto]\n{otto}\n[personas.vera]\n{vera}");
         let posts = load(&[&default_up_toml(true), OTTO_MAY_USE_OPENAI, &commands]).unwrap().posts.unwrap();
-        let refused: String = posts.plan.refused.iter().map(ToString::to_string).collect();
+        let refused: String = posts.plan.refused_placements.iter().map(ToString::to_string).collect();
         assert!(refusal.map_or(refused.is_empty(), |text| refused.contains(text)), "{commands}: {refused}");
         assert_eq!(posts.plan.persona("otto").unwrap().placements.len(), 1 + usize::from(refusal.is_none()));
     }

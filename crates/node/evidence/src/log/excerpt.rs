@@ -2,7 +2,7 @@
 
 use super::{LogRecord, ParsedLog, RecordSeverity};
 use crate::compile_regex;
-use crate::document::{LINE_OVERHEAD, NOTE_BYTES, omission_note, shorten};
+use crate::document::{LINE_OVERHEAD, NOTE_BYTES, omission_note, shorten_in_middle};
 use regex::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -28,8 +28,8 @@ static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The repeats of one record.
 struct RepeatGroup {
-    first: usize,
-    last: usize,
+    first_index: usize,
+    last_index: usize,
     count: usize,
     is_shown: bool,
 }
@@ -42,12 +42,14 @@ struct ExcerptBuilder<'a> {
     /// Each record's index in `groups`.
     group_of: Vec<usize>,
     shown: BTreeMap<usize, Vec<String>>,
-    budget: usize,
-    used: usize,
+    max_bytes: usize,
+    used_bytes: usize,
 }
 
 impl ParsedLog {
-    /// Masked lines of at most `budget` bytes, oldest first. Records that mention `focus` are preferred.
+    /// Picks masked lines of at most `budget` bytes in all, and returns them oldest first. The worst and the first
+    /// error and the last record are picked first. Then come the records that mention `focus`, the end of the log, the
+    /// first error's context and the other errors.
     pub(crate) fn excerpt(&self, secrets: &KnownSecrets, budget: usize, focus: Option<&str>) -> Vec<String> {
         let records = &self.records;
         let mut selection = ExcerptBuilder::new(records, secrets, budget);
@@ -55,7 +57,8 @@ impl ParsedLog {
         let errors = || during_fault().filter(|index| records[*index].severity > RecordSeverity::Routine);
 
         // Prefer an error that the subject did not already log while it was healthy.
-        let first_error = errors().find(|index| selection.group(*index).first == *index).or_else(|| errors().next());
+        let first_error =
+            errors().find(|index| selection.group(*index).first_index == *index).or_else(|| errors().next());
         let worst = errors().max_by_key(|index| records[*index].severity);
         selection.show_records(worst.into_iter().chain(first_error), 100);
         selection.show_records(records.len().checked_sub(1), 100);
@@ -80,6 +83,7 @@ impl ParsedLog {
 }
 
 impl<'a> ExcerptBuilder<'a> {
+    /// Starts an empty excerpt, and groups the `records` that differ only in times, counters and ids.
     fn new(records: &'a [LogRecord], secrets: &'a KnownSecrets, budget: usize) -> Self {
         let mut groups = Vec::new();
         let mut group_of = Vec::new();
@@ -88,13 +92,13 @@ impl<'a> ExcerptBuilder<'a> {
             let text = without_variables(&record.lines.join("\n"));
             let number = *by_text.entry(text).or_insert(groups.len());
             if number == groups.len() {
-                groups.push(RepeatGroup { first: index, last: index, count: 0, is_shown: false });
+                groups.push(RepeatGroup { first_index: index, last_index: index, count: 0, is_shown: false });
             }
-            groups[number].last = index;
+            groups[number].last_index = index;
             groups[number].count += 1;
             group_of.push(number);
         }
-        Self { records, secrets, groups, group_of, shown: BTreeMap::new(), budget, used: NOTE_BYTES }
+        Self { records, secrets, groups, group_of, shown: BTreeMap::new(), max_bytes: budget, used_bytes: NOTE_BYTES }
     }
 
     /// The group of the record at `index`.
@@ -110,15 +114,16 @@ impl<'a> ExcerptBuilder<'a> {
                 continue;
             }
 
-            let position = group.last;
+            let position = group.last_index;
             let lines = self.render(group);
+            // Reserve space for a note on omitted lines, unless the next record is shown too.
             let gap_note = if self.shown.contains_key(&(position + 1)) { 0 } else { NOTE_BYTES };
-            let used = self.used + printed_bytes(&lines) + gap_note;
-            if used > self.budget * percent / 100 {
+            let used = self.used_bytes + printed_bytes(&lines) + gap_note;
+            if used > self.max_bytes * percent / 100 {
                 return;
             }
 
-            self.used = used;
+            self.used_bytes = used;
             self.groups[self.group_of[index]].is_shown = true;
             self.shown.insert(position, lines);
         }
@@ -126,13 +131,14 @@ impl<'a> ExcerptBuilder<'a> {
 
     /// The masked and shortened lines of the group's last record, with its time and the number of repeats.
     fn render(&self, group: &RepeatGroup) -> Vec<String> {
-        let record = &self.records[group.last];
-        let max_record = self.budget / 3;
+        let record = &self.records[group.last_index];
+        let max_record = self.max_bytes / 3;
         let max_line = if record.severity == RecordSeverity::Routine { MAX_ROUTINE_LINE } else { MAX_ERROR_LINE };
-        let masked = record.lines.iter().map(|line| shorten(&self.secrets.mask(line), max_line.min(max_record)));
+        let masked =
+            record.lines.iter().map(|line| shorten_in_middle(&self.secrets.mask(line), max_line.min(max_record)));
         let mut lines = without_middle(masked.collect(), max_record);
 
-        let repeats = match (group.count, self.records[group.first].time.as_str()) {
+        let repeats = match (group.count, self.records[group.first_index].time.as_str()) {
             (1, _) => String::new(),
             (count, "") => format!(" [{count} times]"),
             (count, first) => format!(" [{count} times since {first}]"),
@@ -180,6 +186,7 @@ fn without_middle(mut lines: Vec<String>, max_bytes: usize) -> Vec<String> {
         return lines;
     }
 
+    // The first lines may take three quarters of the space, and the last lines one quarter.
     let head = (1..total).take_while(|count| printed_bytes(&lines[..*count]) <= max_bytes * 3 / 4).last().unwrap_or(1);
     let tail = (head..total)
         .rev()

@@ -35,6 +35,7 @@ pub(crate) struct LogEntry {
 }
 
 impl LogEntry {
+    /// Parses one line of `journalctl --output=json`. Entries from process 1 are systemd's.
     pub(super) fn parse_json(line: &str) -> Option<Self> {
         let fields: Value = serde_json::from_str(line).ok()?;
         let message = fatal::decode_text_field(&fields["MESSAGE"])?.into_owned();
@@ -64,6 +65,6 @@ pub(crate) fn parse_entries(log: &[u8]) -> Vec<LogEntry> {
 
 /// The last whole lines of a file.
 pub(crate) fn read_tail(path: &Path) -> Result<Vec<u8>, String> {
-    let lines = zeta_bft_host::files::open_plain(path).and_then(|file| tail::read_last_lines(&file, FILE_TAIL));
+    let lines = zeta_bft_host::files::open_no_follow(path).and_then(|file| tail::read_last_lines(&file, FILE_TAIL));
     lines.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -55,6 +55,7 @@ async fn query_newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<Lo
     Ok(entries)
 }
 
+/// Runs `journalctl` with `arguments`, and parses the first `count` entries that it prints.
 async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<LogEntry>, String> {
     arguments.extend(["--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
     let lines = journalctl::query(&arguments, limit::tool_limits(count))

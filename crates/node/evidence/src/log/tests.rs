@@ -102,5 +102,5 @@ proptest! {
 fn a_klog_error_of_several_lines_is_named_by_its_text() {
     let log =
         ParsedLog::new(&input::parse_entries("E0102 1] \"Sync failed\" err=<\n\texit status 2\n >\n".as_bytes()), None);
-    assert_eq!(Vec::from_iter(log.errors()), ["exit status 2"]);
+    assert_eq!(Vec::from_iter(log.errors_during_fault()), ["exit status 2"]);
 }

@@ -10,7 +10,7 @@ use zeta_bft_untrusted::mask::KnownSecrets;
 
 const MAX_FILES: usize = 5;
 const MAX_KEYS: usize = 3;
-const MAX_NAMED: usize = 4;
+const MAX_PATHS_IN_ERRORS: usize = 4;
 const MAX_PACKAGES: usize = 4;
 const ERRORS_SEARCHED: usize = 20;
 /// Private directories, and those that look different inside the collector's sandbox.
@@ -21,7 +21,7 @@ const SKIPPED_DIRECTORIES: [&str; 7] =
 pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &KnownSecrets) -> Vec<PathBuf> {
     let path = compile_regex(r#"[\s"'=(](/(?:etc|var|run|opt|srv|usr|mnt|data|tmp)(?:/\.?[\w@+-]+(?:\.[\w@+-]+)*)+)"#);
     let mut paths = Vec::new();
-    for error in log.errors().take(ERRORS_SEARCHED) {
+    for error in log.errors_during_fault().take(ERRORS_SEARCHED) {
         for found in path.captures_iter(&secrets.mask(error)) {
             let named = PathBuf::from(&found[1]);
             if !paths.contains(&named) && !SKIPPED_DIRECTORIES.iter().any(|skipped| named.starts_with(skipped)) {
@@ -29,7 +29,7 @@ pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &KnownSecrets) -> Vec<Pa
             }
         }
     }
-    paths.truncate(MAX_NAMED);
+    paths.truncate(MAX_PATHS_IN_ERRORS);
     paths
 }
 
@@ -43,7 +43,8 @@ pub(crate) fn persona_files(program: &str, uid: u32) -> Vec<PathBuf> {
     found.into_iter().chain([state, login.home]).collect()
 }
 
-/// Describes the most recently changed `inputs` and k3s keys, the `named` paths and the last changes of packages.
+/// Lists what may have changed lately, one line each: the newest of the subject's files (`inputs`), the paths that its
+/// errors have `named`, k3s's newest keys, the NixOS generation and the last changes of Debian packages.
 pub(crate) fn describe_changes(
     root: &Path,
     mut inputs: Vec<PathBuf>,

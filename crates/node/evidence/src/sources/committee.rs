@@ -16,14 +16,15 @@ use zeta_bft_status::response::LineLabel;
 pub(crate) struct CommitteeFindings {
     pub(crate) report: SubjectReport,
     /// The subject's problems, with those of the workload first.
-    own: Vec<Problem>,
-    others: Vec<Problem>,
+    subject_problems: Vec<Problem>,
+    other_problems: Vec<Problem>,
     /// When the subject's or the workload's fault was noticed.
     pub(crate) since_ms: Option<u64>,
     pub(crate) is_running: bool,
 }
 
 impl CommitteeFindings {
+    /// Asks the warden, the agents and the wrapper about the subject `name`, or about one of its workloads.
     pub(crate) async fn read(paths: &Paths, name: &str, workload: Option<&str>) -> Result<Self, String> {
         let overview = limit::with_timeout(async { Ok(client::fetch_overview(paths).await) }).await;
         let overview = overview.ok().flatten().ok_or("the warden does not answer")?;
@@ -32,13 +33,15 @@ impl CommitteeFindings {
         let listed = ListedSubject { view: &overview.view, problems: &overview.problems, subject };
         let report = SubjectReport::collect(ReportAudience::Operator, paths, listed, SOURCE_LIMIT).await;
 
-        let (mut own, others): (Vec<_>, Vec<_>) =
+        let (mut subject_problems, other_problems): (Vec<_>, Vec<_>) =
             overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));
-        own.sort_by_key(|problem| workload.is_some() && problem.key.as_deref() != workload);
-        let since_ms = report.response.span.map(|span| span.since_ms).or_else(|| own.first()?.since_ms);
-        Ok(Self { report, own, others, since_ms, is_running: subject.pid.is_some() })
+        subject_problems.sort_by_key(|problem| workload.is_some() && problem.key.as_deref() != workload);
+        let since_ms = report.response.span.map(|span| span.since_ms).or_else(|| subject_problems.first()?.since_ms);
+        Ok(Self { report, subject_problems, other_problems, since_ms, is_running: subject.pid.is_some() })
     }
 
+    /// The lines of the document's "Status" section: the subject's state and warnings, full disks, and the other
+    /// subjects that are not healthy.
     pub(crate) fn status_lines(&self) -> Vec<String> {
         let mut lines = vec![self.report.response.summary.clone()];
         lines.extend(self.lines_with_labels(&[
@@ -51,17 +54,18 @@ impl CommitteeFindings {
             LineLabel::Stalled,
         ]));
 
-        for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
+        for warning in self.subject_problems.iter().filter(|problem| problem.kind.is_node_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
         }
-        let full_disks = self.others.iter().filter(|problem| problem.kind == ProblemKind::Disk);
+        let full_disks = self.other_problems.iter().filter(|problem| problem.kind == ProblemKind::Disk);
         lines.extend(full_disks.map(|problem| format!("Warning: {}", problem.text)));
 
-        let failing = self.others.iter().filter(|problem| problem.kind.is_health());
+        let failing = self.other_problems.iter().filter(|problem| problem.kind.is_health());
         lines.extend(failing.filter_map(|problem| Some(format!("Also not healthy: {}", problem.subject.as_ref()?))));
         lines
     }
 
+    /// The lines of the report that say what has changed and which repairs were tried.
     pub(crate) fn change_lines(&self) -> Vec<String> {
         self.lines_with_labels(&[LineLabel::Changed, LineLabel::Cli, LineLabel::Settings, LineLabel::Tried])
     }

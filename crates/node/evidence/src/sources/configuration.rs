@@ -21,7 +21,8 @@ pub(crate) struct UnitConfiguration {
 }
 
 impl UnitConfiguration {
-    /// Reads the configuration of `unit`. `k3s_data` is the data directory if the unit runs k3s.
+    /// Reads the configuration of `unit`, describes it in lines that hide all but the allowed values, and learns its
+    /// secrets for masking. `k3s_data` is the data directory if the unit runs k3s.
     pub(crate) fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Self {
         let found = effective::read_effective_settings(root, unit, k3s_data);
         let mut secrets = KnownSecrets::default();
@@ -73,9 +74,15 @@ fn describe_setting(setting: &ServiceSetting) -> String {
 fn displayed_value(key: &str, value: &str) -> String {
     // A wrongly indented line of YAML becomes part of the previous value, after a space.
     let is_one_word = !value.contains(char::is_whitespace);
+    if value.is_empty() {
+        return "(no value)".to_owned();
+    }
+    if may_show_value(key) && is_one_word {
+        return value.to_owned();
+    }
+
+    // A key such as `kubelet-arg` holds `flag=value`.
     match value.trim_start_matches('-').split_once('=') {
-        _ if value.is_empty() => "(no value)".to_owned(),
-        _ if may_show_value(key) && is_one_word => value.to_owned(),
         Some((flag, value)) if key.ends_with("-arg") && is_valid_key(flag) => {
             format!("{flag}={}", if may_show_value(flag) && is_one_word { value } else { HIDDEN })
         }

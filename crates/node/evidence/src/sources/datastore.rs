@@ -20,7 +20,7 @@ const METRICS: [&str; 5] = [
 struct DatastoreFiles {
     lines: Vec<String>,
     is_etcd: bool,
-    metrics: Option<SocketAddr>,
+    metrics_address: Option<SocketAddr>,
 }
 
 /// Describes the datastore's files and, for embedded etcd, its members and metrics. `snapshots` is the configured
@@ -32,7 +32,7 @@ pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> SourceL
         return Ok(found.lines);
     }
 
-    let (members, metrics) = tokio::join!(describe_members(data_dir.to_owned()), read_metrics(found.metrics));
+    let (members, metrics) = tokio::join!(describe_members(data_dir.to_owned()), read_metrics(found.metrics_address));
     Ok([found.lines, vec![members], metrics].concat())
 }
 
@@ -54,6 +54,8 @@ async fn read_metrics(address: Option<SocketAddr>) -> Vec<String> {
     }
 }
 
+/// Describes the files of the SQLite or etcd datastore in `directory`. For etcd, also finds its loopback metrics
+/// address.
 fn inspect_files(directory: &Path, snapshots: Option<PathBuf>) -> DatastoreFiles {
     let etcd = directory.join("etcd");
     if !etcd.join("member").exists() {
@@ -76,7 +78,7 @@ fn inspect_files(directory: &Path, snapshots: Option<PathBuf>) -> DatastoreFiles
     ];
     let urls = value_after(&config, "listen-metrics-urls:").unwrap_or_default().split(',');
     let mut addresses = urls.filter_map(|url| url.strip_prefix("http://")?.parse::<SocketAddr>().ok());
-    DatastoreFiles { lines, is_etcd: true, metrics: addresses.find(|address| address.ip().is_loopback()) }
+    DatastoreFiles { lines, is_etcd: true, metrics_address: addresses.find(|address| address.ip().is_loopback()) }
 }
 
 fn describe_newest(kind: &str, paths: &[PathBuf]) -> String {

@@ -31,6 +31,7 @@ pub(crate) const OWN_MOUNTS_PREFIX: &str = "/run/zeta-bft/";
 const UNREADABLE_RANK: u64 = 101;
 const READ_ONLY_RANK: u64 = 95;
 
+/// A mounted file system, with all the mount points at which it has the same restrictions.
 #[derive(Debug)]
 pub(crate) struct Mount {
     pub(crate) path: String,
@@ -38,7 +39,7 @@ pub(crate) struct Mount {
     /// `MAJOR:MINOR`, which all mounts of one file system share.
     pub(crate) device: String,
     pub(crate) source: String,
-    pub(crate) kind: String,
+    pub(crate) fs_type: String,
     pub(crate) is_read_only: bool,
     /// Whether the file system takes writes, if only through another mount.
     pub(crate) is_writable: bool,
@@ -57,6 +58,7 @@ pub(crate) async fn read() -> SourceLines {
     let mounts = parse_mounts(&limit::read_on_thread("mounts", table).await?);
 
     let measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
+    // Leave out zeta-bft's own mounts, unless they need attention.
     let notable = mounts
         .iter()
         .zip(measured)
@@ -69,9 +71,10 @@ pub(crate) async fn read() -> SourceLines {
 
 /// Parses `proc_pid_mountinfo(5)`. Mounts of one file system with the same restrictions are merged.
 pub(crate) fn parse_mounts(table: &str) -> Vec<Mount> {
-    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse_mount).filter(is_relevant).collect();
+    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse_mount).filter(can_hold_node_data).collect();
     mounts.sort_by_key(|mount| mount.path.len());
 
+    // Of several mounts at one path, keep the last in the table, which covers the others.
     let mut paths = BTreeSet::new();
     mounts.retain(|mount| paths.insert(mount.path.clone()));
 
@@ -96,7 +99,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
         other_paths: Vec::new(),
         device: info.majmin,
         source: info.mount_source.unwrap_or_default(),
-        kind: info.fs_type,
+        fs_type: info.fs_type,
         is_read_only: !is_writable || info.mount_options.contains_key("ro"),
         is_writable,
         is_noexec: info.mount_options.contains_key("noexec"),
@@ -104,15 +107,15 @@ fn parse_mount(line: &str) -> Option<Mount> {
 }
 
 /// Whether a mount can hold the node's data. Mounts of containers and of the kernel's own file systems cannot.
-fn is_relevant(mount: &Mount) -> bool {
+fn can_hold_node_data(mount: &Mount) -> bool {
     let directory = format!("{}/", mount.path);
-    let belongs_to_container = match mount.kind.as_str() {
+    let belongs_to_container = match mount.fs_type.as_str() {
         "tmpfs" => directory.contains("/kubelet/pods/"),
         "overlay" => directory.ends_with("/rootfs/") || directory.ends_with("/merged/"),
         _ => false,
     };
     let is_skipped = SKIPPED_PATHS.iter().any(|start| directory.starts_with(start)) && mount.path != "/dev/shm";
-    !belongs_to_container && !is_skipped && !SKIPPED_TYPES.contains(&mount.kind.as_str())
+    !belongs_to_container && !is_skipped && !SKIPPED_TYPES.contains(&mount.fs_type.as_str())
 }
 
 /// Measures a mount. Returns its rank, which is higher the more it needs attention, and its line for the document.
@@ -126,7 +129,7 @@ async fn measure(mount: &Mount) -> (u64, String) {
     let read_only = if mount.is_read_only { ", read-only" } else { "" };
     let noexec = if mount.is_noexec { ", noexec" } else { "" };
     let paths: Vec<_> = mount.paths().take(MAX_PATHS).cloned().collect();
-    let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.kind);
+    let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.fs_type);
     let usage = match usage.await {
         Ok(usage) => usage,
         Err(why) => return (UNREADABLE_RANK, format!("{name} cannot be measured: {why}")),

@@ -61,6 +61,7 @@ pub(crate) fn read_memory_and_load(root: &Path) -> SourceLines {
     Ok(lines)
 }
 
+/// Describes the current time and the uptime and, under systemd, the time zone and whether the clock is synchronised.
 pub(crate) async fn read_clock(on_systemd: bool) -> Vec<String> {
     let uptime = human_duration(clock::now().saturating_since(Timestamp::ZERO));
     let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::since_unix_epoch().as_secs()))];

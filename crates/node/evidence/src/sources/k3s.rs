@@ -26,6 +26,8 @@ pub(crate) struct K3sEvidence {
 }
 
 impl K3sEvidence {
+    /// Reads, concurrently, the Node and its failing pods from the API server, the datastore's state and containerd's
+    /// log. A source that fails holds its error.
     pub(crate) async fn read(
         config: &K3sConfig,
         unit: &str,

@@ -5,7 +5,7 @@ use crate::document::SourceLines;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use zeta_bft_k3s::inspect::local_addresses;
+use zeta_bft_k3s::inspect::parse_local_ipv4_addresses;
 
 /// The names of links that exist once per pod.
 const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
@@ -20,7 +20,7 @@ pub(crate) fn read(root: &Path) -> SourceLines {
     let (default, specific) = routes.split_at(routes.partition_point(|(prefix, _)| *prefix == 0));
 
     let trie = optional("proc/net/fib_trie");
-    let mut addresses: BTreeSet<_> = local_addresses(&trie).map(|address| address.to_string()).collect();
+    let mut addresses: BTreeSet<_> = parse_local_ipv4_addresses(&trie).map(|address| address.to_string()).collect();
     let inet6 = optional("proc/net/if_inet6");
     let inet6 = inet6.lines().filter_map(|line| parse_ipv6(line.split(' ').next()?));
     addresses.extend(inet6.filter(|address| !address.is_unicast_link_local()).map(|address| address.to_string()));
@@ -46,6 +46,7 @@ fn list_line(label: &str, items: impl IntoIterator<Item = String>) -> String {
     format!("{label}: {}", if items.is_empty() { "none".to_owned() } else { items.join(", ") })
 }
 
+/// The name, state and MTU of the network link whose directory in `/sys` is `path`. `None` for a pod's link.
 fn describe_link(path: &Path) -> Option<String> {
     let name = files::file_name(path);
     if POD_LINKS.iter().any(|start| name.starts_with(start)) {
@@ -57,7 +58,7 @@ fn describe_link(path: &Path) -> Option<String> {
     Some(format!("{name} ({state}, mtu {})", files::read_trimmed(path.join("mtu")).ok()?))
 }
 
-/// The prefix length and the description of a route.
+/// Parses a line of `/proc/net/route` into the route's prefix length and its description.
 fn parse_ipv4_route(line: &str) -> Option<(u32, String)> {
     let [link, target, gateway, _, _, _, _, mask, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
         return None;
@@ -71,6 +72,8 @@ fn parse_ipv4_route(line: &str) -> Option<(u32, String)> {
     Some((prefix, format!("{}/{prefix}{via} {device}", parse_ipv4(target)?)))
 }
 
+/// Parses a line of `/proc/net/ipv6_route` into the route's prefix length and its description. Loopback, multicast and
+/// link-local routes give `None`.
 fn parse_ipv6_route(line: &str) -> Option<(u32, String)> {
     let [target, prefix, _, _, gateway, .., link] = line.split_whitespace().collect::<Vec<_>>()[..] else {
         return None;

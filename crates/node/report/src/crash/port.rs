@@ -13,7 +13,7 @@ const CLASH_WORDS: [&str; 3] = ["already in use", "already allocated", "eaddrinu
 /// Describes the process that holds a port which the run's `log` reports as taken. If the log names no port, the port
 /// of the unit's `probe` is tried, and then any port that a leftover process of the unit holds.
 pub(super) async fn find_holder(unit: &str, log: &str, probe: &str) -> Option<String> {
-    let wanted = wanted_ports(log, probe)?;
+    let wanted = ports_reported_taken(log, probe)?;
 
     let shown = systemctl::show(&[unit], "MainPID", SHOW_LIMIT).await.unwrap_or_default();
     let main_pid = shown.get("MainPID").and_then(|pid| pid.parse().ok());
@@ -23,8 +23,9 @@ pub(super) async fn find_holder(unit: &str, log: &str, probe: &str) -> Option<St
     describe_holder(&listeners, unit, &wanted)
 }
 
-/// The ports that the run could not get, latest first. `None` if its log reports no taken address.
-fn wanted_ports(log: &str, probe: &str) -> Option<Vec<u16>> {
+/// The ports that the run could not get, latest first. If its log says that an address is taken but names no port, the
+/// port of its `probe` is used. `None` if the log reports no taken address.
+fn ports_reported_taken(log: &str, probe: &str) -> Option<Vec<u16>> {
     let log = log.to_ascii_lowercase();
     let clashes: Vec<_> = log.lines().rev().filter(|line| CLASH_WORDS.iter().any(|word| line.contains(word))).collect();
     if clashes.is_empty() {
@@ -37,12 +38,13 @@ fn wanted_ports(log: &str, probe: &str) -> Option<Vec<u16>> {
 
 /// Describes the holder of the first `wanted` port that is taken, or else of a TCP port that a process of `unit` holds.
 fn describe_holder(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option<String> {
-    let is_own =
+    let is_held_by_unit =
         |listener: &&Listener| listener.holder.as_ref().is_some_and(|holder| holder.unit.as_deref() == Some(unit));
     let named = wanted.iter().find_map(|port| listeners.iter().find(|listener| listener.address.port() == *port));
-    let listener = named.or_else(|| listeners.iter().filter(is_own).find(|listener| listener.protocol == "tcp"))?;
+    let listener =
+        named.or_else(|| listeners.iter().filter(is_held_by_unit).find(|listener| listener.protocol == "tcp"))?;
 
-    let origin = if is_own(&listener) { ", left over from an earlier run" } else { "" };
+    let origin = if is_held_by_unit(&listener) { ", left over from an earlier run" } else { "" };
     Some(untrusted::safe_line(&format!("{} is held by {}{origin}", listener.address.port(), listener.holder.as_ref()?)))
 }
 
@@ -95,7 +97,7 @@ mod tests {
             ("listen EADDRINUSE :::80", Some(vec![80])),
             ("OSError: [Errno 98] Address already in use", Some(vec![8099])),
         ] {
-            assert_eq!(wanted_ports(log, "127.0.0.1:8099"), expected, "{log}");
+            assert_eq!(ports_reported_taken(log, "127.0.0.1:8099"), expected, "{log}");
         }
     }
 

@@ -30,8 +30,8 @@ pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(
     let mut stream = BufReader::new(stream);
     match read_line::<CrashRequest, _>(&mut stream).await? {
         Some(CrashRequest::Unit(run)) => write_line(&mut stream, &super::read_details(settings, &run).await).await,
-        Some(CrashRequest::Workloads(paged)) => {
-            write_line(&mut stream, &workloads::last_errors_for_page(settings, &paged)).await
+        Some(CrashRequest::Workloads(query)) => {
+            write_line(&mut stream, &workloads::last_errors_for_page(settings, &query)).await
         }
         None => Ok(()),
     }
@@ -44,7 +44,7 @@ pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<Crash
 }
 
 /// The last error of each workload. `None` if the reader does not answer.
-pub(crate) async fn ask_about_workloads(paths: &Paths, paged: &WorkloadQuery) -> Option<BTreeMap<String, String>> {
-    let mut stream = connect_and_send(&socket_path(paths), paged).await.ok()?;
+pub(crate) async fn ask_about_workloads(paths: &Paths, query: &WorkloadQuery) -> Option<BTreeMap<String, String>> {
+    let mut stream = connect_and_send(&socket_path(paths), query).await.ok()?;
     read_line(&mut stream).await.ok()?
 }

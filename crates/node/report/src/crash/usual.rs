@@ -55,19 +55,25 @@ async fn read_entries_until(us: u64, filters: &[&str]) -> Vec<String> {
 /// Finds the last run before `since_us` that lasted long enough to count as having worked. `events` are systemd's
 /// entries about the unit in the export format, newest first.
 fn last_good_run(events: &[String], since_us: u64) -> Option<GoodRun<'_>> {
+    // Going back in time, these are the end of the run that is being looked at, and how long it must have lasted.
     let mut ended_us = since_us;
-    let mut needed = MIN_RUN;
+    let mut min_length_us = MIN_RUN;
 
     for entry in events.split(String::is_empty) {
         let Some(at) = entry_time_us(entry) else { continue };
         match (export_field(entry, "JOB_TYPE"), export_field(entry, "JOB_RESULT")) {
-            (Some("start"), Some("done")) if ended_us.saturating_sub(at) >= needed => {
+            (Some("start"), Some("done")) if ended_us.saturating_sub(at) >= min_length_us => {
                 return Some(GoodRun { invocation: export_field(entry, "INVOCATION_ID")?, started_us: at, ended_us });
             }
-            (Some("start"), _) => needed = MIN_RUN,
+            (Some("start"), _) => min_length_us = MIN_RUN,
             (Some("stop" | "restart"), _) => {}
-            _ if export_field(entry, "UNIT_RESULT").is_some() => needed = MIN_FAILED_RUN,
-            _ => continue,
+            _ => {
+                let is_failure = export_field(entry, "UNIT_RESULT").is_some();
+                if !is_failure {
+                    continue;
+                }
+                min_length_us = MIN_FAILED_RUN;
+            }
         }
         ended_us = ended_us.min(at);
     }

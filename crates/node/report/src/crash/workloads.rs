@@ -48,7 +48,7 @@ fn read_last_errors(
         let agreed = WarningReports::read(&settings.paths, &roster, subject).agreed_warnings();
         let wanted = agreed.into_iter().map(|(_, warning)| warning).filter(&is_wanted);
         let quoted = wanted.filter_map(|Warning { key, run, .. }| {
-            Some((key, container_log::last_error(container_log::DIRECTORY.as_ref(), pods, &run?)?))
+            Some((key, container_log::last_error(container_log::POD_LOGS_DIRECTORY.as_ref(), pods, &run?)?))
         });
         errors.extend(quoted.take(limit));
     }

@@ -57,7 +57,14 @@ fn persona(name: &str, answer: &str) -> PersonaDay {
 
 fn digest(record: &OutageRecord, open: Vec<Problem>, personas: Vec<PersonaDay>) -> DailyDigest {
     let past = Some(DayHistory::from_record(record, FROM, NOW));
-    DailyDigest { node: "a".to_owned(), zone: TimeZone::UTC, from_ms: FROM, open: Some(open), past, personas }
+    DailyDigest {
+        node: "a".to_owned(),
+        zone: TimeZone::UTC,
+        from_ms: FROM,
+        open_problems: Some(open),
+        history: past,
+        personas,
+    }
 }
 
 fn whole(digest: &DailyDigest) -> Vec<String> {
@@ -105,10 +112,10 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
 fn what_is_not_known_is_not_called_quiet() {
     let mut record = record([("shop".to_owned(), subject(&[], ""))]);
     record.alive_ms = NOW - 3 * HOUR;
-    let stale = DailyDigest { open: None, ..digest(&record, Vec::new(), Vec::new()) };
+    let stale = DailyDigest { open_problems: None, ..digest(&record, Vec::new(), Vec::new()) };
     assert!(whole(&stale)[0].ends_with("; the warden does not answer; not watched for 3 h 0 min"), "{stale:?}");
 
-    assert!(whole(&DailyDigest { past: None, ..stale })[0].contains(": the record of outages cannot be read; "));
+    assert!(whole(&DailyDigest { history: None, ..stale })[0].contains(": the record of outages cannot be read; "));
 }
 
 #[test]
@@ -162,7 +169,7 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
         |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").with_subject("otto").with_start(Some(NOW));
     let earlier = Some(BadSpells { since_ms: FROM, down_ms: MINUTE });
     let open = vec![
-        Problem { earlier, ..problem(ProblemKind::Failing, "otto is failing") },
+        Problem { earlier_spells: earlier, ..problem(ProblemKind::Failing, "otto is failing") },
         problem(ProblemKind::Recovering, "otto was down for 5 min of the last 12"),
         problem(ProblemKind::Hold, "otto is held: ask @everyone"),
         problem(ProblemKind::Stopped, "otto is stopped"),

@@ -20,7 +20,8 @@ struct DigestLine {
 }
 
 impl DailyDigest {
-    /// The longest text that `fits`. Reports are left out first, and then lines, both from the end.
+    /// Renders the digest, and shortens it until it `fits`. The personas' reports are left out first, and then whole
+    /// lines, both from the end.
     pub fn render(&self, fits: impl Fn(&str) -> bool) -> String {
         let headline = self.headline();
         let mut lines = self.lines();
@@ -44,9 +45,10 @@ impl DailyDigest {
     }
 
     fn headline(&self) -> String {
-        let past = self.past.as_ref().map_or_else(|| "the record of outages cannot be read".to_owned(), totals_text);
+        let totals =
+            self.history.as_ref().map_or_else(|| "the record of outages cannot be read".to_owned(), totals_text);
         let open_count = self
-            .open
+            .open_problems
             .as_ref()
             .map(|open| open.iter().filter(|problem| problem.kind != ProblemKind::Acknowledged).count());
         let open = match open_count {
@@ -55,22 +57,24 @@ impl DailyDigest {
             Some(count) => count_with_noun(count as u64, "open problem"),
         };
 
-        let gap = match &self.past {
+        let gap = match &self.history {
             Some(past) if past.unrecorded_ms >= NOTABLE_GAP_MS => {
                 format!("; not watched for {}", format_duration_ms(past.unrecorded_ms))
             }
             _ => String::new(),
         };
-        let since_ms = self.past.as_ref().and_then(|past| past.begins_ms).unwrap_or(self.from_ms);
-        format!("{}: digest since {}: {past}; {open}{gap}", self.node, self.format_time(since_ms))
+        let since_ms = self.history.as_ref().and_then(|past| past.begins_ms).unwrap_or(self.from_ms);
+        format!("{}: digest since {}: {totals}; {open}{gap}", self.node, self.format_time(since_ms))
     }
 
     fn lines(&self) -> Vec<DigestLine> {
         let line = |noun, text| DigestLine { noun, text, report: None };
-        let open = self.open.iter().flatten().map(|problem| line("open problem", self.open_problem_line(problem)));
-        let subjects = self.past.iter().flat_map(|past| &past.subjects).map(|day| line("subject", subject_line(day)));
+        let open =
+            self.open_problems.iter().flatten().map(|problem| line("open problem", self.open_problem_line(problem)));
+        let subjects =
+            self.history.iter().flat_map(|past| &past.subjects).map(|day| line("subject", subject_line(day)));
 
-        let boots = self.past.iter().flat_map(|past| &past.boots);
+        let boots = self.history.iter().flat_map(|past| &past.boots);
         let boots = boots.map(|boot| line("reboot", format!("{}: {}", self.format_time(boot.at_ms), boot.text())));
         let personas = self.personas.iter().map(|day| DigestLine {
             report: day.report.as_ref().map(|report| self.report_text(report)),
@@ -81,7 +85,7 @@ impl DailyDigest {
     }
 
     fn is_stopped(&self, name: &str) -> bool {
-        self.open
+        self.open_problems
             .iter()
             .flatten()
             .any(|problem| problem.kind == ProblemKind::Stopped && problem.subject.as_deref() == Some(name))

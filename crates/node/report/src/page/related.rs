@@ -27,7 +27,7 @@ pub(super) fn runbook_hint(
     let has_k3s_finding =
         subject.is_some_and(|subject| subject.kind == KindName::K3s && health::assess(view, subject).has_fault());
     if has_k3s_finding && let Some(report) = report {
-        let sample = findings::agreed_sample(view, &report.samples, |one, other| one.row == other.row)?;
+        let sample = findings::sample_with_agreed_rule(view, &report.samples)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);
         return hints::hint_for_fault(&sample.row, has_new_binary, runbooks);
     }
@@ -53,26 +53,30 @@ pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic) -> impl Ite
 fn is_related(overview: &NodeOverview, problem: &Problem, topic: &Topic) -> bool {
     let view = &overview.view;
     let cause = topic.known_cause();
-    let is_own = problem.subject == topic.subject;
+    let has_same_subject = problem.subject == topic.subject;
     let is_about_disk = matches!(cause, Some(PageCause::DiskFull | PageCause::Journal))
         || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
 
+    let is_disk_problem = problem.kind == ProblemKind::Disk;
+    // The persona's own page already quotes its disk problem as its error.
+    if is_disk_problem && problem.subject.is_some() && has_same_subject {
+        return false;
+    }
+    // Of the notices, only those about disks are added. They say whose files have grown, and whose tick was ended.
+    if problem.severity == Severity::Notice {
+        let may_lack_space =
+            matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition | PageCause::DiskLow));
+        return is_disk_problem && (is_about_disk || may_lack_space);
+    }
+
     match problem.kind {
-        // The persona's own page already quotes this as its error.
-        ProblemKind::Disk if problem.subject.is_some() && is_own => false,
-        // These notices say whose files have grown, and whose tick was ended.
-        ProblemKind::Disk if problem.severity == Severity::Notice => {
-            is_about_disk
-                || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition | PageCause::DiskLow))
-        }
-        _ if problem.severity == Severity::Notice => false,
         ProblemKind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
         ProblemKind::Stalled => cause == Some(PageCause::DiskFull),
         ProblemKind::Journal => is_about_disk && cause != Some(PageCause::Journal),
-        ProblemKind::Blocked if is_about_disk && !is_own => {
+        ProblemKind::Blocked if is_about_disk && !has_same_subject => {
             let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
             subject.is_some_and(|subject| health::assess(view, subject).reason == Some(Reason::DiskFull))
         }
-        kind => kind.is_node_warning() && is_own,
+        kind => kind.is_node_warning() && has_same_subject,
     }
 }

@@ -240,9 +240,9 @@ pub fn parse_subject(name: &str) -> Result<SubjectName, LineError> {
     SubjectName::new(name).map_err(|_| LineError::Field("subject"))
 }
 
-fn parse_incarnation(boot: &str, run: &str) -> Result<Incarnation, LineError> {
+fn parse_incarnation(boot: &str, invocation: &str) -> Result<Incarnation, LineError> {
     let boot = decode_hex(boot).and_then(|bytes| BootId::from_slice(&bytes)).ok_or(LineError::Field("boot"))?;
-    Ok(Incarnation { boot, invocation: parse_invocation(run)? })
+    Ok(Incarnation { boot, invocation: parse_invocation(invocation)? })
 }
 
 fn parse_invocation(text: &str) -> Result<InvocationId, LineError> {

@@ -22,7 +22,7 @@ const MAX_WAITING: usize = 64;
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// Writes the page file, starts the page unit and waits for it to finish.
-pub(super) async fn send(live: &SystemdConnection, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
+pub(super) async fn send(systemd: &SystemdConnection, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
     let failed = |error: io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
@@ -39,13 +39,13 @@ pub(super) async fn send(live: &SystemdConnection, paths: &Paths, page: &[u8]) -
     }
 
     let _server = write_or_serve_page(&file, page).map_err(failed)?;
-    let sent = run_unit(live, &format!("zeta-bft-page@{number}.service")).await;
+    let job_result = run_unit(systemd, &format!("zeta-bft-page@{number}.service")).await;
     // Keep the file if the D-Bus connection was lost: the unit may not have read it yet.
-    if !matches!(sent, Ok(None)) {
+    if !matches!(job_result, Ok(None)) {
         let _ = std::fs::remove_file(&file);
     }
 
-    match sent?.as_deref() {
+    match job_result?.as_deref() {
         Some("done") => Ok(()),
         None => Err(BackendError::Refused("lost the connection to systemd, so delivery is unconfirmed".into())),
         Some(result) => Err(BackendError::Refused(read_failure(paths, &number).unwrap_or_else(|| {
@@ -75,20 +75,20 @@ fn write_or_serve_page(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()
 
 /// Tests whether systemd would start a page unit, by asking it to start the one that checks the warden. The request
 /// passes through D-Bus and polkit as a page does. That unit already runs, so nothing is started or logged.
-pub(super) async fn may_start_page_unit(live: &SystemdConnection) -> bool {
-    let Ok(manager) = manager_proxy(&live.connection).await else { return false };
+pub(super) async fn may_start_page_unit(systemd: &SystemdConnection) -> bool {
+    let Ok(manager) = manager_proxy(&systemd.connection).await else { return false };
     manager.start_unit("zeta-bft-page@warden.service", JOB_MODE_FAIL).await.is_ok()
 }
 
 /// Starts the unit and returns its job's result, or `None` if the connection was lost first.
-async fn run_unit(live: &SystemdConnection, unit: &str) -> Result<Option<String>, BackendError> {
-    let manager = manager_proxy(&live.connection).await.map_err(failed_call_error)?;
+async fn run_unit(systemd: &SystemdConnection, unit: &str) -> Result<Option<String>, BackendError> {
+    let manager = manager_proxy(&systemd.connection).await.map_err(failed_call_error)?;
     let job = manager.start_unit(unit, JOB_MODE_FAIL).await.map_err(failed_call_error)?;
 
-    let (answer, ended) = oneshot::channel();
-    // Ignore a send error: it drops `answer`, so `ended` fails and the result is `None`.
-    let _ = live.asks.send(ObserverRequest::Job(job.to_string(), answer)).await;
-    Ok(ended.await.ok())
+    let (result_sender, job_result) = oneshot::channel();
+    // Ignore a send error: it drops `result_sender`, so `job_result` fails and the result is `None`.
+    let _ = systemd.requests.send(ObserverRequest::AwaitJob(job.to_string(), result_sender)).await;
+    Ok(job_result.await.ok())
 }
 
 /// Removes leftover page files older than two hours. Younger ones may still be in delivery.

@@ -25,30 +25,32 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The stopped invocations, by subject.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Stops(BTreeMap<String, [u8; 16]>);
+struct StoppedInvocations(BTreeMap<String, [u8; 16]>);
 
 /// How each subject's unit ended, during the boot with the ID `boot`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Endings {
+struct UnitEndings {
     boot: String,
     subjects: BTreeMap<String, RunEnding>,
 }
 
 pub(super) struct SavedStops {
     directory: PathBuf,
-    stops: Stops,
-    endings: Endings,
+    stops: StoppedInvocations,
+    endings: UnitEndings,
 }
 
 impl SavedStops {
+    /// Reads both files from `directory`. Endings that were saved during an earlier boot are dropped.
     pub(super) fn read(directory: &Path) -> Self {
         let boot = clock::boot_id().unwrap_or_default().to_string();
-        let saved: Endings = StoredFile::new(directory.join(ENDINGS_FILE)).read().unwrap_or_default();
-        let endings = if saved.boot == boot { saved } else { Endings { boot, subjects: BTreeMap::new() } };
+        let saved: UnitEndings = StoredFile::new(directory.join(ENDINGS_FILE)).read().unwrap_or_default();
+        let endings = if saved.boot == boot { saved } else { UnitEndings { boot, subjects: BTreeMap::new() } };
         let stops = StoredFile::new(directory.join(STOPS_FILE)).read().unwrap_or_default();
         Self { directory: directory.to_owned(), stops, endings }
     }
 
+    /// The subject's failed invocation that the operator has stopped, if one is saved.
     pub(super) fn stopped_invocation(&self, subject: &SubjectName) -> Option<InvocationId> {
         self.stops.0.get(subject.as_str()).copied().map(InvocationId)
     }
@@ -64,8 +66,8 @@ impl SavedStops {
         client: SystemdClient,
     ) -> mpsc::Receiver<BackendEvent> {
         let (forward, forwarded) = mpsc::channel(events.max_capacity());
-        let stops = keep_saving(self.stops, self.directory.join(STOPS_FILE));
-        let endings = keep_saving(self.endings, self.directory.join(ENDINGS_FILE));
+        let stops = spawn_saver(self.stops, self.directory.join(STOPS_FILE));
+        let endings = spawn_saver(self.endings, self.directory.join(ENDINGS_FILE));
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 if let BackendEvent::Unit(subject, Some(state)) = &event {
@@ -81,7 +83,7 @@ impl SavedStops {
     }
 }
 
-impl Stops {
+impl StoppedInvocations {
     /// Records the subject's invocation if its unit has failed and was then stopped, and otherwise forgets it. Returns
     /// whether anything changed.
     fn update(&mut self, subject: &SubjectName, state: &UnitState) -> bool {
@@ -95,7 +97,7 @@ impl Stops {
     }
 }
 
-impl Endings {
+impl UnitEndings {
     /// Records how the subject's unit ended, or forgets that once it runs again. Returns whether anything changed.
     ///
     /// A plain crash is not saved, so that no write competes with its repair.
@@ -111,12 +113,13 @@ impl Endings {
     }
 }
 
-/// Starts a task that writes each later value to `file`.
-fn keep_saving<T>(value: T, file: PathBuf) -> watch::Sender<T>
+/// Starts a task that writes to `file` each value that is sent on the returned channel. It retries a failed write. The
+/// `initial` value is not written.
+fn spawn_saver<T>(initial: T, file: PathBuf) -> watch::Sender<T>
 where
     T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
 {
-    let (sender, mut changes) = watch::channel(value);
+    let (sender, mut changes) = watch::channel(initial);
     tokio::spawn(async move {
         while changes.changed().await.is_ok() {
             let value = changes.borrow_and_update().clone();

@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-const NARROW: Terminal = Terminal::plain(40);
+const NARROW: Terminal = Terminal::without_colour(40);
 
 fn rows(lines: &[&str]) -> Vec<Vec<String>> {
     lines.iter().map(|line| line.split('|').map(str::to_owned).collect()).collect()

@@ -37,9 +37,10 @@ impl LogEntry {
         Self { message: truncate_value(message), ..Self::new(Level::ERROR, "zeta_bft") }
     }
 
-    fn add_field(&mut self, name: &'static str, value: Value, shown: &dyn fmt::Debug) {
-        let _ = write!(self.fields_text, " {name}={shown:?}");
-        self.fields.push((name, value));
+    /// Adds a field in both of its forms: for JSON and journald, and for the text log.
+    fn add_field(&mut self, name: &'static str, json_value: Value, text_value: &dyn fmt::Debug) {
+        let _ = write!(self.fields_text, " {name}={text_value:?}");
+        self.fields.push((name, json_value));
     }
 
     /// The syslog priority (`syslog(3)`).
@@ -57,6 +58,7 @@ impl LogEntry {
         escape_unprintable(&format!("{}{}", self.message, self.fields_text), |c| c.escape_default().to_string())
     }
 
+    /// The entry as one JSON object, stamped with the current time.
     pub(super) fn to_json(&self) -> String {
         let time = i64::try_from(clock::unix_ms()).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let fields: serde_json::Map<_, _> =

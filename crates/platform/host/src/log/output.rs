@@ -47,13 +47,13 @@ impl PendingEntry {
     }
 
     /// Writes the rest of the entry. Returns `true` once it is written or dropped, and `false` if writing would block
-    /// and `wait` is false.
-    fn write(&mut self, wait: bool) -> bool {
-        let flags = if wait { SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL | SendFlags::DONTWAIT };
+    /// and `may_block` is false.
+    fn write(&mut self, may_block: bool) -> bool {
+        let flags = if may_block { SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL | SendFlags::DONTWAIT };
         if let Some(datagram) = &self.datagram {
             match rustix::io::retry_on_intr(|| send_datagram(datagram, flags)) {
                 Ok(_) => return true,
-                Err(Errno::AGAIN) if !wait => return false,
+                Err(Errno::AGAIN) if !may_block => return false,
                 // Fall back to standard error: a sandbox blocks the socket, or the entry is too large for a datagram.
                 Err(_) => self.datagram = None,
             }
@@ -62,13 +62,13 @@ impl PendingEntry {
         while !self.line.is_empty() {
             let written = match *STDERR_TYPE {
                 FileType::Socket => rustix::net::send(io::stderr(), &self.line, flags),
-                FileType::Fifo | FileType::CharacterDevice if !wait => return false,
+                FileType::Fifo | FileType::CharacterDevice if !may_block => return false,
                 _ => rustix::io::write(io::stderr(), &self.line),
             };
             match written {
                 Ok(count @ 1..) => drop(self.line.drain(..count)),
                 Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) if !wait => return false,
+                Err(Errno::AGAIN) if !may_block => return false,
                 // Drop the entry. The reader is gone or the disk is full, and there is nowhere to report the error.
                 Ok(0) | Err(_) => break,
             }
@@ -92,14 +92,17 @@ fn lock_queue() -> MutexGuard<'static, LogQueue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Writes `entry` at once if nothing is queued and that does not block. Otherwise queues it for the log thread, which
+/// starts on first use. If the queue is full, the entry is dropped and counted.
 fn write_or_queue(mut entry: PendingEntry) {
     let mut queue = lock_queue();
-    if queue.bytes == 0 && entry.write(false) {
+    let may_block = false;
+    if queue.bytes == 0 && entry.write(may_block) {
         return;
     }
 
     if !queue.has_thread {
-        queue.has_thread = std::thread::Builder::new().name("log".into()).spawn(write_queued).is_ok();
+        queue.has_thread = std::thread::Builder::new().name("log".into()).spawn(run_log_thread).is_ok();
     }
     if queue.has_thread && queue.bytes + entry.len() <= MAX_QUEUED {
         queue.bytes += entry.len();
@@ -111,12 +114,13 @@ fn write_or_queue(mut entry: PendingEntry) {
 }
 
 /// Runs the log thread, which writes the queued entries and reports how many were dropped.
-fn write_queued() {
+fn run_log_thread() {
     loop {
         let waiting = CHANGED.wait_while(lock_queue(), |queue| queue.entries.is_empty());
         let Some(mut entry) = waiting.unwrap_or_else(PoisonError::into_inner).entries.pop_front() else { continue };
         let len = entry.len();
-        entry.write(true);
+        let may_block = true;
+        entry.write(may_block);
 
         let mut queue = lock_queue();
         queue.bytes -= len;

@@ -27,24 +27,24 @@ pub(super) const MAX_FOLLOWED: usize = 200;
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 
 /// Opens a private connection to the system bus, with a timeout on every call. Incoming messages pass through
-/// [`FilteredSocket`]. The caller sets `systemd` once it knows systemd's unique bus name.
-pub(super) async fn connect(systemd: Arc<OnceLock<String>>) -> Result<Connection, BusError> {
+/// [`FilteredSocket`]. The caller sets `systemd_bus_name` once it knows systemd's unique bus name.
+pub(super) async fn connect(systemd_bus_name: Arc<OnceLock<String>>) -> Result<Connection, BusError> {
     let building = async {
         let stream = UnixStream::connect(SOCKET).await.map_err(zbus::Error::from)?;
-        zbus::connection::Builder::socket(FilteredSocket::new(stream, systemd))
+        zbus::connection::Builder::socket(FilteredSocket::new(stream, systemd_bus_name))
             .method_timeout(CALL_TIMEOUT)
             .build()
             .await
     };
-    Ok(tokio::time::timeout(CALL_TIMEOUT, building).await.map_err(|_| BusError::Late)??)
+    Ok(tokio::time::timeout(CALL_TIMEOUT, building).await.map_err(|_| BusError::ConnectTimeout)??)
 }
 
 /// Opens a connection that subscribes to no D-Bus signal.
 pub(super) async fn connect_for_reads() -> Result<Connection, BusError> {
-    let systemd = Arc::new(OnceLock::new());
-    let connection = connect(Arc::clone(&systemd)).await?;
+    let systemd_bus_name = Arc::new(OnceLock::new());
+    let connection = connect(Arc::clone(&systemd_bus_name)).await?;
     let owner = bus_proxy(&connection).await?.get_name_owner(SYSTEMD.try_into()?).await?;
-    systemd.get_or_init(|| owner.to_string());
+    systemd_bus_name.get_or_init(|| owner.to_string());
     Ok(connection)
 }
 
@@ -54,7 +54,7 @@ pub async fn bus_proxy(connection: &Connection) -> zbus::Result<DBusProxy<'stati
 }
 
 /// Subscribes to the D-Bus signals that affect all units. Returns systemd's current unique bus name.
-pub(super) async fn follow_systemd(bus: &DBusProxy<'_>) -> Result<String, BusError> {
+pub(super) async fn subscribe_to_manager(bus: &DBusProxy<'_>) -> Result<String, BusError> {
     let owner_changed = signal_match_rule().sender(BUS_DAEMON).member("NameOwnerChanged").arg(0, SYSTEMD);
     bus.add_match_rule(owner_changed.build()?).await?;
     for member in ["Reloading", "UnitFilesChanged", "JobNew", "JobRemoved"] {
@@ -79,14 +79,14 @@ pub(super) async fn read_primary_name(connection: &Connection, path: &str) -> Re
 
 /// Subscribes to one unit's property changes. Changes of other units, which are frequent on a node with containers, are
 /// not received.
-pub(super) async fn follow_unit(bus: &DBusProxy<'_>, path: &str) -> Result<(), BusError> {
+pub(super) async fn subscribe_to_unit(bus: &DBusProxy<'_>, path: &str) -> Result<(), BusError> {
     let changed = signal_match_rule().sender(SYSTEMD).path(path).member("PropertiesChanged");
     bus.add_match_rule(changed.build()?).await?;
     Ok(())
 }
 
 /// Subscribes to the D-Bus signals of all units. Used when more than [`MAX_FOLLOWED`] units are followed.
-pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), BusError> {
+pub(super) async fn subscribe_to_all_units(bus: &DBusProxy<'_>) -> Result<(), BusError> {
     bus.add_match_rule(signal_match_rule().sender(SYSTEMD).member("PropertiesChanged").build()?).await?;
     Ok(())
 }
@@ -97,7 +97,8 @@ pub(super) async fn list_busy_units(
     manager: &SystemdManagerProxy<'_>,
     patterns: &[&str],
 ) -> Result<Vec<String>, BusError> {
-    let busy: Vec<_> = ActiveState::ALL.iter().filter(|state| state.is_busy()).map(|state| state.as_str()).collect();
+    let busy: Vec<_> =
+        ActiveState::ALL.iter().filter(|state| state.is_started_or_stopping()).map(|state| state.as_str()).collect();
     let listed = manager.list_units_by_patterns(&busy, patterns).await?;
     Ok(listed.into_iter().map(|(_, _, _, _, _, _, path, ..)| path.to_string()).collect())
 }
@@ -151,8 +152,8 @@ pub(super) async fn read_dependants(connection: Connection, path: String) -> Res
 
 /// Reads the ID of a unit's current or last invocation. All zeros if it has not run.
 pub(super) async fn read_invocation_id(connection: &Connection, path: String) -> Result<InvocationId, BusError> {
-    let run = properties_proxy(connection, path).await?.get(UNIT.try_into()?, "InvocationID").await?;
-    Ok(Vec::<u8>::try_from(run).ok().and_then(|run| InvocationId::from_slice(&run)).unwrap_or_default())
+    let id = properties_proxy(connection, path).await?.get(UNIT.try_into()?, "InvocationID").await?;
+    Ok(Vec::<u8>::try_from(id).ok().and_then(|id| InvocationId::from_slice(&id)).unwrap_or_default())
 }
 
 pub(super) async fn properties_proxy(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {
@@ -170,8 +171,8 @@ pub async fn read_search_path(unit: &str) -> Result<Option<String>, BusError> {
 }
 
 /// Reads whether a timer is meant to fire more than once, over a connection of its own.
-pub async fn timer_repeats(timer: &str) -> Result<bool, BusError> {
-    Ok(read_properties(connect_for_reads().await?, unit_object_path(timer)).await?.repeats())
+pub async fn read_timer_repeats(timer: &str) -> Result<bool, BusError> {
+    Ok(read_properties(connect_for_reads().await?, unit_object_path(timer)).await?.is_repeating_timer())
 }
 
 /// Reads all of a unit's Unit properties, and those of its type if it is a service or a timer.
@@ -188,18 +189,18 @@ pub(super) async fn read_properties(connection: Connection, path: String) -> Res
     };
     let (common, type_specific) = tokio::join!(read_all(UNIT), read_type_specific);
 
-    let mut facts = UnitProperties::default();
+    let mut unit_properties = UnitProperties::default();
     for (name, value) in common?.iter().chain(&type_specific?) {
-        facts.set_property(name, value);
+        unit_properties.set_property(name, value);
     }
 
-    if facts.needs_job_type() {
+    if unit_properties.needs_job_type() {
         let name = read_primary_name(&connection, &path).await?;
         for (.., job, job_type, _) in manager_proxy(&connection).await?.list_units_by_names(&[&name]).await? {
-            facts.set_job_type(job, &job_type);
+            unit_properties.set_job_type(job, &job_type);
         }
     }
-    Ok(facts)
+    Ok(unit_properties)
 }
 
 /// Why the connection was dropped.
@@ -216,14 +217,14 @@ pub enum BusError {
     #[error("systemd re-executed or disconnected from D-Bus")]
     OwnerChanged,
     #[error("timed out connecting to D-Bus")]
-    Late,
+    ConnectTimeout,
     #[error("systemd sent more signals than could be kept")]
     Overrun,
     #[error("systemd does not list {0}")]
     NoUnit(String),
     /// The receiver of the events was dropped.
     #[error("shutting down")]
-    Unheard,
+    ReceiverDropped,
     #[error("cannot read the boot ID: {0}")]
     Boot(#[from] std::io::Error),
 }

@@ -58,7 +58,7 @@ pub(super) struct UnitProperties {
     unit_file_state: String,
     freezer_state: String,
     invocation: Vec<u8>,
-    job: u32,
+    job_id: u32,
     condition_result: bool,
     condition_at: u64,
     assert_result: bool,
@@ -75,25 +75,25 @@ pub(super) struct UnitProperties {
     main_start_at: u64,
     main_exit_at: u64,
     restarts: u32,
-    restart: String,
-    restart_sec: Option<u64>,
-    restart_sec_next: Option<u64>,
+    restart_policy: String,
+    restart_delay_us: Option<u64>,
+    next_restart_delay_us: Option<u64>,
     restart_steps: u32,
     restart_mode: String,
     service_type: String,
     remain_after_exit: bool,
     pub(super) stops_when_unneeded: bool,
-    start_limit: Option<u64>,
-    stop_limit: Option<u64>,
-    abort_limit: Option<u64>,
+    start_timeout: Option<u64>,
+    stop_timeout: Option<u64>,
+    abort_timeout: Option<u64>,
     schedule: timer::TimerSchedule,
     runtime_limit: Option<u64>,
     /// When an earlier `RuntimeMaxSec=` ended a run.
     timed_out_at: Option<u64>,
     /// `RestartPreventExitStatus=`.
-    prevent_restart: ExitStatusSet,
+    restart_prevent_exits: ExitStatusSet,
     /// `SuccessExitStatus=`.
-    successes: ExitStatusSet,
+    success_exits: ExitStatusSet,
     /// The ID of the unit's pending job, if the job is known to be a start job.
     start_job: Option<u32>,
     /// Whether the unit's `SubState` or job changed after the last full read. If so, properties for which systemd sends
@@ -109,6 +109,7 @@ struct ExitStatusSet {
 }
 
 impl ExitStatusSet {
+    /// Reads a property such as `SuccessExitStatus`, which is a pair of lists: exit statuses, then signals.
     fn set_from_property(&mut self, value: &Variant<'_>) {
         if let Variant::Structure(lists) = value {
             self.statuses = i32_list(lists.fields().first());
@@ -149,7 +150,7 @@ impl ClockReadings {
 }
 
 /// Cuts a converted timestamp to whole seconds, so that the jitter between the two clocks does not change a reading.
-pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
+pub(super) fn truncate_to_seconds(at: Timestamp) -> Timestamp {
     Timestamp::ZERO + Duration::from_secs(at.saturating_since(Timestamp::ZERO).as_secs())
 }
 
@@ -158,35 +159,36 @@ pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
 pub(super) struct UnitMemory {
     /// The invocation that was stopped after it had already failed. It is remembered because stopping a failed unit
     /// changes none of the unit's properties.
-    pub(super) stopped: Option<InvocationId>,
+    pub(super) stopped_invocation: Option<InvocationId>,
     /// Set when a start job fails because of a dependency. Holds the unit's last invocation ID at that time, so that
     /// the failure stops counting once the unit runs again.
-    pub(super) dependency: Option<InvocationId>,
+    pub(super) blocked_invocation: Option<InvocationId>,
     /// Whether one of the unit's repair steps is running.
-    pub(super) rung_runs: bool,
+    pub(super) is_repair_step_running: bool,
 }
 
 impl UnitProperties {
-    /// Applies a `PropertiesChanged` D-Bus signal.
+    /// Stores the properties from a `PropertiesChanged` D-Bus signal, and notes if the sub-state or the job has changed
+    /// since the last full read.
     pub(super) fn apply_signal(&mut self, changed: &BTreeMap<&str, Variant<'_>>) {
         let sub_state_before = self.sub_state.clone();
-        let job_before = self.job;
+        let job_before = self.job_id;
 
         changed.iter().for_each(|(name, value)| self.set_property(name, value));
-        self.changed_since_read |= sub_state_before != self.sub_state || job_before != self.job;
+        self.changed_since_read |= sub_state_before != self.sub_state || job_before != self.job_id;
     }
 
     /// Whether the unit must be read again, because its state depends on a property that changes without a D-Bus
     /// signal.
     pub(super) fn needs_read(&self) -> bool {
-        let has_steps = self.sub_state() == Some(SubState::AutoRestart) && self.restart_steps != 0;
-        self.changed_since_read && (has_steps || self.needs_job_type())
+        let has_growing_restart_delay = self.sub_state() == Some(SubState::AutoRestart) && self.restart_steps != 0;
+        self.changed_since_read && (has_growing_restart_delay || self.needs_job_type())
     }
 
     /// Whether systemd must be asked for the type of the unit's pending job. With `RestartMode=direct`, a start that
     /// crashed can leave its job pending. The type tells that job from an operator's (see `has_leftover_job`).
     pub(super) fn needs_job_type(&self) -> bool {
-        self.sub_state() == Some(SubState::AutoRestart) && self.restart_mode == "direct" && self.job != 0
+        self.sub_state() == Some(SubState::AutoRestart) && self.restart_mode == "direct" && self.job_id != 0
     }
 
     /// Remembers job `id` if it is a start job, for `has_leftover_job`.
@@ -198,7 +200,7 @@ impl UnitProperties {
     /// start job in the sub-state `auto-restart` must be such a job: an operator's `systemctl start` would have ended
     /// that sub-state.
     pub(super) fn has_leftover_job(&self) -> bool {
-        self.needs_job_type() && self.start_job == Some(self.job)
+        self.needs_job_type() && self.start_job == Some(self.job_id)
     }
 
     /// Stores one property. Unknown names and values of the wrong type are ignored.
@@ -215,20 +217,20 @@ impl UnitProperties {
             }
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
             "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
-            "TimeoutStartUSec" => self.start_limit = finite_limit(value),
-            "TimeoutStopUSec" => self.stop_limit = finite_limit(value),
-            "TimeoutAbortUSec" => self.abort_limit = finite_limit(value),
+            "TimeoutStartUSec" => self.start_timeout = finite_limit(value),
+            "TimeoutStopUSec" => self.stop_timeout = finite_limit(value),
+            "TimeoutAbortUSec" => self.abort_timeout = finite_limit(value),
             "TimersMonotonic" | "TimersCalendar" | "NextElapseUSecRealtime" => self.schedule.set_property(name, value),
             "RuntimeMaxUSec" => self.runtime_limit = finite_limit(value),
-            "RestartPreventExitStatus" => self.prevent_restart.set_from_property(value),
-            "SuccessExitStatus" => self.successes.set_from_property(value),
+            "RestartPreventExitStatus" => self.restart_prevent_exits.set_from_property(value),
+            "SuccessExitStatus" => self.success_exits.set_from_property(value),
             "LoadState" => store_string(&mut self.load_state, value),
             "ActiveState" => store_string(&mut self.active_state, value),
             "SubState" => store_string(&mut self.sub_state, value),
             "UnitFileState" => store_string(&mut self.unit_file_state, value),
             "FreezerState" => store_string(&mut self.freezer_state, value),
             "Result" => store_string(&mut self.result, value),
-            "Restart" => store_string(&mut self.restart, value),
+            "Restart" => store_string(&mut self.restart_policy, value),
             "RestartMode" => store_string(&mut self.restart_mode, value),
             "InvocationID" => {
                 if let Variant::Array(bytes) = value {
@@ -242,7 +244,7 @@ impl UnitProperties {
                 if let Variant::Structure(job) = value
                     && let Some(Variant::U32(id)) = job.fields().first()
                 {
-                    self.job = *id;
+                    self.job_id = *id;
                 }
             }
             "ConditionResult" => {
@@ -260,8 +262,8 @@ impl UnitProperties {
             "ActiveExitTimestampMonotonic" => store_u64(&mut self.active_exit_at, value),
             "ExecMainStartTimestampMonotonic" => store_u64(&mut self.main_start_at, value),
             "ExecMainExitTimestampMonotonic" => store_u64(&mut self.main_exit_at, value),
-            "RestartUSec" => self.restart_sec = as_u64(value).or(self.restart_sec),
-            "RestartUSecNext" => self.restart_sec_next = as_u64(value).or(self.restart_sec_next),
+            "RestartUSec" => self.restart_delay_us = as_u64(value).or(self.restart_delay_us),
+            "RestartUSecNext" => self.next_restart_delay_us = as_u64(value).or(self.next_restart_delay_us),
             "MainPID" => store_u32(&mut self.main_pid, value),
             "RestartSteps" => store_u32(&mut self.restart_steps, value),
             "NRestarts" => store_u32(&mut self.restarts, value),
@@ -290,10 +292,10 @@ impl UnitProperties {
         InvocationId::from_slice(&self.invocation).unwrap_or_default()
     }
 
-    /// Whether the freshly read `glance` matches these cached properties. If so, no D-Bus signal was missed.
-    pub(super) fn agrees_with(&self, glance: &KeyProperties) -> bool {
-        (self.invocation(), &self.active_state, &self.sub_state, self.job, &self.freezer_state)
-            == (glance.invocation, &glance.active_state, &glance.sub_state, glance.job, &glance.freezer_state)
+    /// Whether the freshly read `fresh` matches these cached properties. If so, no D-Bus signal was missed.
+    pub(super) fn agrees_with(&self, fresh: &KeyProperties) -> bool {
+        (self.invocation(), &self.active_state, &self.sub_state, self.job_id, &self.freezer_state)
+            == (fresh.invocation, &fresh.active_state, &fresh.sub_state, fresh.job, &fresh.freezer_state)
     }
 
     pub(super) fn is_down(&self) -> bool {
@@ -303,7 +305,7 @@ impl UnitProperties {
     /// For a unit with `Restart=` that has just gone down, the time left to wait for systemd's automatic restart to
     /// begin. `None` otherwise.
     pub(super) fn restart_grace_left(&self, clocks: ClockReadings) -> Option<Duration> {
-        let may_restart = !matches!(self.restart.as_str(), "" | "no");
+        let may_restart = !matches!(self.restart_policy.as_str(), "" | "no");
         if !may_restart || !self.is_down() || self.state_changed_at == 0 {
             return None;
         }
@@ -315,7 +317,7 @@ impl UnitProperties {
 
     /// Whether the unit is running, starting or stopping.
     pub(super) fn is_busy(&self) -> bool {
-        self.active_state().is_some_and(ActiveState::is_busy)
+        self.active_state().is_some_and(ActiveState::is_started_or_stopping)
     }
 
     /// Whether the unit's cgroup is frozen (`systemctl freeze`), or is being frozen or thawed.
@@ -323,7 +325,9 @@ impl UnitProperties {
         !matches!(self.freezer_state.as_str(), "" | "running")
     }
 
-    /// The unit's state, or `None` if the properties are missing or not recognised.
+    /// Derives the unit's state from its properties and from what `memory` adds about its stops and blocked starts. A
+    /// unit that systemd may be about to restart, or that must be read again, counts as deactivating. Returns `None` if
+    /// the properties are missing or not recognised.
     pub(super) fn unit_state(&self, memory: UnitMemory, boot: BootId, clocks: ClockReadings) -> Option<UnitState> {
         let invocation = self.invocation();
         let mut activity = self.activity(clocks)?;
@@ -333,8 +337,8 @@ impl UnitProperties {
 
         let is_current = |run: Option<InvocationId>| run == Some(invocation) && self.is_down();
         // If systemd refused to start the unit, ignore an earlier stop: the operator has since tried to start the unit.
-        let was_refused = is_current(memory.dependency) || self.restart_was_refused();
-        let was_stopped = is_current(memory.stopped) || self.was_stopped();
+        let was_refused = is_current(memory.blocked_invocation) || self.restart_was_refused();
+        let was_stopped = is_current(memory.stopped_invocation) || self.was_stopped();
 
         let has_active_time = activity == Activity::Active && self.active_enter_at != 0;
         let has_start_time = matches!(activity, Activity::Active | Activity::Activating) && self.run_began_at() != 0;
@@ -345,8 +349,8 @@ impl UnitProperties {
             main_pid: Some(self.main_pid).filter(|pid| *pid != 0),
             last_exit: if was_refused { LastExit::Dependency } else { self.last_exit() },
             enablement: self.enablement(),
-            job_pending: (self.job != 0 && !self.has_leftover_job()) || memory.rung_runs,
-            stop_requested: self.job == 0 && !was_refused && was_stopped,
+            job_pending: (self.job_id != 0 && !self.has_leftover_job()) || memory.is_repair_step_running,
+            stop_requested: self.job_id == 0 && !was_refused && was_stopped,
             frozen: self.is_frozen(),
             active_since: has_active_time.then(|| clocks.boot_time(self.active_enter_at)),
             began_at: has_start_time.then(|| clocks.boot_time(self.run_began_at())),
@@ -356,7 +360,7 @@ impl UnitProperties {
 
     /// Whether a dependency has blocked systemd's automatic restart, which leaves the unit queued without a job.
     fn restart_was_refused(&self) -> bool {
-        self.sub_state() == Some(SubState::AutoRestartQueued) && self.job == 0
+        self.sub_state() == Some(SubState::AutoRestartQueued) && self.job_id == 0
     }
 
     /// When the unit's current or last invocation began, in monotonic microseconds: the start of its main process or,
@@ -373,6 +377,8 @@ impl UnitProperties {
             && self.definition.starts_a_wrapper()
     }
 
+    /// Maps systemd's `ActiveState` and `SubState` to an [`Activity`]. Returns `None` if `ActiveState` is not
+    /// recognised, or if the delay of a pending automatic restart is unknown.
     fn activity(&self, clocks: ClockReadings) -> Option<Activity> {
         use ActiveState::{Activating, Active, Deactivating, Failed, Inactive, Maintenance, Refreshing, Reloading};
 
@@ -380,8 +386,8 @@ impl UnitProperties {
             (Active | Reloading | Refreshing, _) => Activity::Active,
             (Activating, Some(SubState::AutoRestart)) if self.has_asked_for_restart() => Activity::Activating,
             (Activating, Some(SubState::AutoRestart)) => {
-                let wait = match self.restart_sec_next {
-                    Some(0) | None => self.restart_sec?,
+                let wait = match self.next_restart_delay_us {
+                    Some(0) | None => self.restart_delay_us?,
                     Some(next) => next,
                 };
                 Activity::AutoRestart {
@@ -390,7 +396,7 @@ impl UnitProperties {
                 }
             }
             (_, Some(SubState::FailedBeforeAutoRestart | SubState::DeadBeforeAutoRestart)) => Activity::Deactivating,
-            _ if self.restart_was_refused() => Activity::Inactive,
+            (_, Some(SubState::AutoRestartQueued)) if self.restart_was_refused() => Activity::Inactive,
             (Activating, _) => Activity::Activating,
             // `maintenance` (`systemctl clean`) is treated like stopping.
             (Deactivating | Maintenance, _) => Activity::Deactivating,
@@ -400,16 +406,28 @@ impl UnitProperties {
         })
     }
 
+    /// How the unit's last run ended, or why its last start was refused. Any exit that systemd counts as success is
+    /// reported as status 0.
     pub(super) fn last_exit(&self) -> LastExit {
-        match self.result() {
-            _ if self.hit_start_limit() && !self.main_process_crashed() => LastExit::StartLimit,
-            _ if self.start_check_failed() => LastExit::Dependency,
-            Some(RunResult::Success) if self.main_code == 0 => LastExit::None,
-            _ if self.exited_cleanly() => LastExit::Code(0),
-            _ if self.main_code == CLD_EXITED => LastExit::Code(self.main_status),
-            _ if self.main_code != 0 => LastExit::Signal(self.main_status),
+        if self.hit_start_limit() && !self.main_process_crashed() {
+            return LastExit::StartLimit;
+        }
+        if self.start_check_failed() {
+            return LastExit::Dependency;
+        }
+
+        let main_process_ended = self.main_code != 0;
+        if self.result() == Some(RunResult::Success) && !main_process_ended {
+            LastExit::None
+        } else if self.exited_cleanly() {
+            LastExit::Code(0)
+        } else if self.main_code == CLD_EXITED {
+            LastExit::Code(self.main_status)
+        } else if main_process_ended {
+            LastExit::Signal(self.main_status)
+        } else {
             // The start failed before a process existed, for example for lack of memory or a missing user or program.
-            _ => LastExit::Code(1),
+            LastExit::Code(1)
         }
     }
 
@@ -423,7 +441,9 @@ impl UnitProperties {
         }
     }
 
-    /// Whether the unit's own properties suggest that it was stopped on request. The module's doc has the rules.
+    /// Whether the unit's own properties suggest that it was stopped on request. Either it is inactive with a failure
+    /// result, because the stop came while it waited for an automatic restart. Or it left `active` before its main
+    /// process exited, and the start limit has refused no start since.
     fn was_stopped(&self) -> bool {
         if self.active_state() == Some(ActiveState::Inactive) && self.has_bad_result() {
             return true;
@@ -433,11 +453,15 @@ impl UnitProperties {
 
     /// Whether the unit is down, and left `active` before its main process exited, without systemd having killed it.
     pub(super) fn left_active_before_exit(&self) -> bool {
-        let by_systemd =
+        let killed_by_systemd =
             matches!(self.result(), Some(RunResult::Watchdog | RunResult::OomKill)) || self.ran_out_of_time();
-        let was_active = self.active_exit_at > self.run_began_at();
-        let ended = self.main_exit_at > self.run_began_at();
-        self.is_down() && !by_systemd && was_active && ended && self.active_exit_at < self.main_exit_at
+        let left_active_in_this_run = self.active_exit_at > self.run_began_at();
+        let exited_in_this_run = self.main_exit_at > self.run_began_at();
+        self.is_down()
+            && !killed_by_systemd
+            && left_active_in_this_run
+            && exited_in_this_run
+            && self.active_exit_at < self.main_exit_at
     }
 
     /// Whether the start limit has refused the last start. If the stop before it failed, as with Java's status 143,
@@ -451,9 +475,9 @@ impl UnitProperties {
     }
 }
 
-fn store_string(place: &mut String, value: &Variant<'_>) {
+fn store_string(target: &mut String, value: &Variant<'_>) {
     if let Variant::Str(text) = value {
-        text.as_str().clone_into(place);
+        text.as_str().clone_into(target);
     }
 }
 
@@ -466,21 +490,21 @@ fn finite_limit(value: &Variant<'_>) -> Option<u64> {
     as_u64(value).filter(|limit| *limit != u64::MAX)
 }
 
-fn store_u64(place: &mut u64, value: &Variant<'_>) {
+fn store_u64(target: &mut u64, value: &Variant<'_>) {
     if let Variant::U64(number) = value {
-        *place = *number;
+        *target = *number;
     }
 }
 
-fn store_u32(place: &mut u32, value: &Variant<'_>) {
+fn store_u32(target: &mut u32, value: &Variant<'_>) {
     if let Variant::U32(number) = value {
-        *place = *number;
+        *target = *number;
     }
 }
 
-fn store_i32(place: &mut i32, value: &Variant<'_>) {
+fn store_i32(target: &mut i32, value: &Variant<'_>) {
     if let Variant::I32(number) = value {
-        *place = *number;
+        *target = *number;
     }
 }
 

@@ -41,8 +41,11 @@ impl Socket for FilteredSocket {
 
     fn split(self) -> Split<FilteringReader, BytesWriter> {
         let (read, write) = self.stream.into_split();
-        let reader =
-            FilteringReader { bytes: BytesReader(read), systemd: self.systemd, forged: LogThrottle::default() };
+        let reader = FilteringReader {
+            bytes: BytesReader(read),
+            systemd_bus_name: self.systemd,
+            forgery_log_throttle: LogThrottle::default(),
+        };
         Split::new(reader, BytesWriter(write))
     }
 }
@@ -51,13 +54,15 @@ impl Socket for FilteredSocket {
 #[derive(Debug)]
 pub(super) struct FilteringReader {
     bytes: BytesReader,
-    systemd: Arc<OnceLock<String>>,
+    systemd_bus_name: Arc<OnceLock<String>>,
     /// Rate limit for warnings about D-Bus signals that imitate systemd's.
-    forged: LogThrottle,
+    forgery_log_throttle: LogThrottle,
 }
 
 impl FilteringReader {
-    fn accepts(&mut self, message: &Message) -> bool {
+    /// Whether to pass `message` on. Only replies, and signals from the bus daemon or systemd, pass. Other senders'
+    /// signals are logged, at a limited rate.
+    fn should_accept(&mut self, message: &Message) -> bool {
         let header = message.header();
         let sender = header.sender().map(|name| name.as_str()).unwrap_or_default();
         match message.message_type() {
@@ -66,12 +71,12 @@ impl FilteringReader {
             Type::MethodCall => false,
             Type::Signal if sender == BUS_DAEMON => true,
             Type::Signal => {
-                let Some(systemd) = self.systemd.get() else { return false };
+                let Some(systemd) = self.systemd_bus_name.get() else { return false };
                 if systemd == sender {
                     return true;
                 }
 
-                if let Some(suppressed) = self.forged.say(clock::now()) {
+                if let Some(suppressed) = self.forgery_log_throttle.say(clock::now()) {
                     let member = header.member().map(|name| name.as_str()).unwrap_or_default();
                     tracing::warn!(sender, member, suppressed, "ignoring a D-Bus signal that is not from systemd");
                 }
@@ -91,7 +96,7 @@ impl ReadHalf for FilteringReader {
     ) -> zbus::Result<Message> {
         loop {
             let message = self.bytes.receive_message(seq, bytes, fds).await?;
-            if self.accepts(&message) {
+            if self.should_accept(&message) {
                 return Ok(message);
             }
         }
@@ -165,16 +170,16 @@ mod tests {
     #[tokio::test]
     async fn only_replies_and_dbus_signals_from_systemd_or_the_bus_daemon_are_accepted() {
         let mut known = reader(Some(":1.0"));
-        assert!(known.accepts(&signal(":1.0")) && known.accepts(&signal(BUS_DAEMON)));
+        assert!(known.should_accept(&signal(":1.0")) && known.should_accept(&signal(BUS_DAEMON)));
         for other in [":1.00", ":1.7"] {
-            assert!(!known.accepts(&signal(other)), "{other}");
+            assert!(!known.should_accept(&signal(other)), "{other}");
         }
         let call = Message::method_call("/a", "Do").sender(":1.0").build(&()).unwrap();
-        assert!(!known.accepts(&call), "method calls are dropped, even from systemd");
+        assert!(!known.should_accept(&call), "method calls are dropped, even from systemd");
         let answer = Message::method_return(&call.header()).build(&()).unwrap();
-        assert!(known.accepts(&answer));
+        assert!(known.should_accept(&answer));
         let mut yet_unknown = reader(None);
-        assert!(!yet_unknown.accepts(&signal(":1.0")) && yet_unknown.accepts(&signal(BUS_DAEMON)));
+        assert!(!yet_unknown.should_accept(&signal(":1.0")) && yet_unknown.should_accept(&signal(BUS_DAEMON)));
     }
 
     /// Forged D-Bus signals must not fill the message queue while a call waits for its reply, or the reply would never

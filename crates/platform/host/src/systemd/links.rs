@@ -59,7 +59,7 @@ impl UnitLinks {
 
         for unit in units.iter() {
             if let Variant::Str(unit) = unit
-                && is_followed(unit.as_str())
+                && should_follow(unit.as_str())
                 && list.iter().all(|known| known != unit.as_str())
             {
                 list.push(unit.to_string());
@@ -69,7 +69,7 @@ impl UnitLinks {
     }
 
     /// The units that a start of this one starts too.
-    pub(super) fn pulled_in(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn started_with(&self) -> impl Iterator<Item = &String> {
         self.wants.iter().chain(&self.requires).chain(&self.binds_to)
     }
 
@@ -94,7 +94,8 @@ impl UnitLinks {
     }
 }
 
-fn is_followed(unit: &str) -> bool {
+/// Whether a dependency on `unit` matters. Slices, the units in [`IGNORED_UNITS`] and our own helper units do not.
+fn should_follow(unit: &str) -> bool {
     // These only prepare a daemon's start, so stopping one says nothing about the operator's intent.
     let is_helper = unit.starts_with("zeta-bft-room@") || unit.starts_with("zeta-bft-backoff@");
     !IGNORED_UNITS.contains(&unit) && !unit.ends_with(".slice") && !is_helper

@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use zbus::{Connection, MessageStream};
 use zeta_bft_policy::evidence::UnitState;
-use zeta_bft_policy::steps::UNIT_PATTERNS;
+use zeta_bft_policy::steps::STEP_UNIT_PATTERNS;
 use zeta_bft_policy::types::{BootId, SubjectName, Timestamp};
 
 /// The polling interval for units whose state can change without a D-Bus signal.
@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct SystemdConnection {
     pub connection: Connection,
-    pub asks: mpsc::Sender<ObserverRequest>,
+    pub requests: mpsc::Sender<ObserverRequest>,
     /// Maps each unit's D-Bus object path to its subject.
     pub units: Arc<BTreeMap<String, SubjectName>>,
     /// The newest state of every unit.
@@ -63,7 +63,7 @@ pub(super) struct UnitObserver {
     events: mpsc::Sender<BackendEvent>,
     inbox: BusInbox,
     /// systemd's unique bus name.
-    owner: String,
+    systemd_bus_name: String,
     boot: BootId,
     units: BTreeMap<String, WatchedUnit>,
     graph: UnitGraph,
@@ -71,26 +71,26 @@ pub(super) struct UnitObserver {
     details: DetailsSender,
     /// The systemd units that run repair steps, by D-Bus object path. Each value holds the step's subject and whether
     /// the step is running.
-    rungs: BTreeMap<String, (SubjectName, bool)>,
+    repair_step_units: BTreeMap<String, (SubjectName, bool)>,
     reloading: bool,
     polled_at: Timestamp,
     /// Set when a job for `shutdown.target` was added or removed, because a shutdown may have begun or been cancelled.
-    ask_whether_stopping: bool,
+    must_check_shutdown: bool,
     /// The system is shutting down.
-    stopping: bool,
+    is_shutting_down: bool,
     /// The D-Bus object path and the result of each job that ended recently.
     ended_jobs: VecDeque<(String, String)>,
     /// The callers that wait for a job's result, each with that job's D-Bus object path.
-    waiting: Vec<(String, oneshot::Sender<String>)>,
+    job_waiters: Vec<(String, oneshot::Sender<String>)>,
     states: watch::Sender<BTreeMap<SubjectName, Option<UnitState>>>,
-    news: Vec<BackendEvent>,
+    pending_events: Vec<BackendEvent>,
 }
 
 impl UnitObserver {
     /// Connects, subscribes, and reads every unit.
     pub(super) async fn connect(
-        wanted: &[UnitToWatch],
-        memories: &ObserverMemory,
+        units_to_watch: &[UnitToWatch],
+        remembered: &ObserverMemory,
         asks: mpsc::Sender<ObserverRequest>,
         events: mpsc::Sender<BackendEvent>,
         details: DetailsSender,
@@ -101,21 +101,21 @@ impl UnitObserver {
         stream.set_max_queued(NonZeroUsize::new(SIGNAL_QUEUE_SIZE).unwrap_or(NonZeroUsize::MIN));
         let bus_daemon = bus::bus_proxy(&connection).await?;
         let mut observer = Self {
-            owner: String::new(),
+            systemd_bus_name: String::new(),
             boot: clock::boot_id()?,
             units: BTreeMap::new(),
-            graph: memories.graph.for_new_connection(),
+            graph: remembered.graph.for_new_connection(),
             subscriptions: Subscriptions::new(bus_daemon.clone()),
             details,
-            rungs: BTreeMap::new(),
+            repair_step_units: BTreeMap::new(),
             reloading: false,
             polled_at: clock::monotonic(),
-            ask_whether_stopping: true,
-            stopping: false,
+            must_check_shutdown: true,
+            is_shutting_down: false,
             ended_jobs: VecDeque::new(),
-            waiting: Vec::new(),
+            job_waiters: Vec::new(),
             states: watch::Sender::new(BTreeMap::new()),
-            news: Vec::new(),
+            pending_events: Vec::new(),
             manager: bus::manager_proxy(&connection).await?,
             events,
             connection: connection.clone(),
@@ -123,44 +123,49 @@ impl UnitObserver {
         };
 
         // Subscribe before reading, so that no change is missed in between.
-        observer.owner = bus::follow_systemd(&bus_daemon).await?;
-        let _ = systemd.set(observer.owner.clone());
+        observer.systemd_bus_name = bus::subscribe_to_manager(&bus_daemon).await?;
+        let _ = systemd.set(observer.systemd_bus_name.clone());
         let manager = observer.manager.clone();
         manager.subscribe().await?;
 
-        for wanted in wanted {
+        for wanted in units_to_watch {
             let path = observer.inbox.await_deferring_signals(manager.load_unit(&wanted.unit)).await??.to_string();
             let unit = observer.inbox.await_deferring_signals(bus::read_primary_name(&connection, &path)).await??;
             let named = UnitToWatch { unit, ..wanted.clone() };
-            observer.follow(&path, &named.unit).await?;
+            observer.subscribe_to_unit(&path, &named.unit).await?;
 
-            let initial = UnitMemory { stopped: wanted.stopped, ..UnitMemory::default() };
-            let memory = memories.units.get(&wanted.subject).copied().unwrap_or(initial);
+            let initial = UnitMemory { stopped_invocation: wanted.stopped_invocation, ..UnitMemory::default() };
+            let memory = remembered.units.get(&wanted.subject).copied().unwrap_or(initial);
             observer.graph.add_subject(&named.unit, &wanted.subject, wanted.ending.as_ref());
             observer.units.insert(path, WatchedUnit::new(&named, memory));
 
-            for rung in &wanted.rungs {
-                let path = bus::unit_object_path(rung);
-                observer.follow(&path, rung).await?;
-                observer.rungs.insert(path, (wanted.subject.clone(), false));
+            for step_unit in &wanted.repair_step_units {
+                let path = bus::unit_object_path(step_unit);
+                observer.subscribe_to_unit(&path, step_unit).await?;
+                observer.repair_step_units.insert(path, (wanted.subject.clone(), false));
             }
         }
 
         observer.read_all_units().await?;
         let units = observer.units.iter().map(|(path, watched)| (path.clone(), watched.subject.clone())).collect();
-        let live = SystemdConnection { connection, asks, units: Arc::new(units), states: observer.states.subscribe() };
-        Ok((observer, live))
+        let handle = SystemdConnection {
+            connection,
+            requests: asks,
+            units: Arc::new(units),
+            states: observer.states.subscribe(),
+        };
+        Ok((observer, handle))
     }
 
     /// Processes D-Bus signals and requests until the connection is lost or the event receiver is dropped.
     pub(super) async fn run(
         &mut self,
-        asks: &mut mpsc::Receiver<ObserverRequest>,
+        requests: &mut mpsc::Receiver<ObserverRequest>,
     ) -> Result<std::convert::Infallible, BusError> {
         loop {
             self.look_for_new_conflicts().await?;
             self.read_stale_units().await?;
-            self.ask_whether_stopping().await?;
+            self.refresh_shutdown_state().await?;
             self.send_events().await?;
 
             let recompute = self.next_recompute();
@@ -169,8 +174,8 @@ impl UnitObserver {
                 // Handle requests first, so that a flood of D-Bus signals cannot starve them. A reply still cannot
                 // overtake an earlier signal, because `await_reply` applies such signals before it returns the reply.
                 biased;
-                () = self.events.closed() => return Err(BusError::Unheard),
-                Some(ask) = asks.recv() => self.handle_request(ask).await?,
+                () = self.events.closed() => return Err(BusError::ReceiverDropped),
+                Some(request) = requests.recv() => self.handle_request(request).await?,
                 path = path_after_delay(recompute) => self.recompute_state(&path),
                 () = sleep_or_forever(next_poll) => self.poll_units().await?,
                 message = self.inbox.next() => {
@@ -186,14 +191,16 @@ impl UnitObserver {
 
     /// What the next connection's observer must remember.
     pub(super) fn memory(&self) -> ObserverMemory {
-        let memory =
-            |watched: &WatchedUnit| (watched.subject.clone(), UnitMemory { rung_runs: false, ..watched.memory });
+        let memory = |watched: &WatchedUnit| {
+            (watched.subject.clone(), UnitMemory { is_repair_step_running: false, ..watched.memory })
+        };
         ObserverMemory { units: self.units.values().map(memory).collect(), graph: self.graph.clone() }
     }
 
+    /// Sends the queued events. Fails if their receiver was dropped.
     async fn send_events(&mut self) -> Result<(), BusError> {
-        for event in std::mem::take(&mut self.news) {
-            self.events.send(event).await.map_err(|_| BusError::Unheard)?;
+        for event in std::mem::take(&mut self.pending_events) {
+            self.events.send(event).await.map_err(|_| BusError::ReceiverDropped)?;
         }
         Ok(())
     }
@@ -203,13 +210,13 @@ impl UnitObserver {
     ///
     /// A flood of signals cannot delay the reply forever: the reply is polled first, and once it has arrived, only
     /// a full inbox of further signals is applied.
-    async fn await_reply<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BusError> {
-        tokio::pin!(work);
+    async fn await_reply<T>(&mut self, call: impl Future<Output = T>) -> Result<T, BusError> {
+        tokio::pin!(call);
         let mut must_read_all = false;
         let reply = loop {
             tokio::select! {
                 biased;
-                reply = &mut work => break reply,
+                reply = &mut call => break reply,
                 message = self.inbox.next() => {
                     must_read_all |= self.apply_message(&message?)?;
                     self.send_events().await?;
@@ -240,19 +247,20 @@ impl UnitObserver {
         Ok(must_read_all)
     }
 
-    /// Replaces a unit's cached properties with `facts`, just read from systemd. Nothing newer is lost, because the
-    /// D-Bus signals applied so far all predate this read.
-    fn store_and_recompute(&mut self, path: &str, facts: UnitProperties) {
-        self.store_properties(path, facts);
+    /// Replaces a unit's cached properties with `properties`, just read from systemd. Nothing newer is lost, because
+    /// the D-Bus signals applied so far all predate this read.
+    fn store_and_recompute(&mut self, path: &str, properties: UnitProperties) {
+        self.store_properties(path, properties);
         self.graph.guess_endings(read_clocks());
         self.recompute_all_states();
     }
 
-    fn store_properties(&mut self, path: &str, mut facts: UnitProperties) {
+    /// Stores freshly read properties in the watched unit at `path` and in the graph, without recomputing any state.
+    fn store_properties(&mut self, path: &str, mut properties: UnitProperties) {
         if let Some(watched) = self.units.get_mut(path) {
-            facts.remember_time_out(&watched.facts);
-            self.graph.set_properties(&watched.unit, facts.clone());
-            watched.facts = facts;
+            properties.remember_runtime_timeout(&watched.properties);
+            self.graph.set_properties(&watched.unit, properties.clone());
+            watched.properties = properties;
         }
     }
 
@@ -265,16 +273,17 @@ impl UnitObserver {
         for path in &paths {
             let connection = self.connection.clone();
             // Do not use `await_reply`: a signal that it applies can call this function again, without end.
-            let facts = self.inbox.await_deferring_signals(bus::read_properties(connection, path.to_owned())).await??;
-            self.store_properties(path, facts);
+            let properties =
+                self.inbox.await_deferring_signals(bus::read_properties(connection, path.to_owned())).await??;
+            self.store_properties(path, properties);
         }
         self.read_related_units().await?;
         self.graph.guess_endings(read_clocks());
 
-        if !self.rungs.is_empty() {
+        if !self.repair_step_units.is_empty() {
             let busy =
-                self.inbox.await_deferring_signals(bus::list_busy_units(&self.manager, &UNIT_PATTERNS)).await??;
-            self.rungs.iter_mut().for_each(|(path, (_, runs))| *runs = busy.contains(path));
+                self.inbox.await_deferring_signals(bus::list_busy_units(&self.manager, &STEP_UNIT_PATTERNS)).await??;
+            self.repair_step_units.iter_mut().for_each(|(path, (_, is_running))| *is_running = busy.contains(path));
         }
         self.recompute_all_states();
         Ok(())
@@ -306,12 +315,13 @@ impl UnitObserver {
     async fn read_stale_units(&mut self) -> Result<(), BusError> {
         // Loop, because D-Bus signals that arrive during one read can make another unit stale.
         for _ in 0..self.units.len() {
-            let Some((path, _)) = self.units.iter().find(|(_, watched)| watched.facts.needs_read()) else { break };
+            let Some((path, _)) = self.units.iter().find(|(_, watched)| watched.properties.needs_read()) else { break };
             self.read_unit(&path.clone()).await?;
         }
         Ok(())
     }
 
+    /// Reads again each unit whose state can change without a D-Bus signal.
     async fn poll_units(&mut self) -> Result<(), BusError> {
         self.polled_at = clock::monotonic();
         let polled = self.units.iter().filter(|(_, watched)| watched.needs_polling());
@@ -331,7 +341,8 @@ impl UnitObserver {
     fn recompute_state(&mut self, path: &str) {
         let clocks = read_clocks();
         let Some(watched) = self.units.get_mut(path) else { return };
-        watched.memory.rung_runs = self.rungs.values().any(|(subject, runs)| *runs && *subject == watched.subject);
+        watched.memory.is_repair_step_running =
+            self.repair_step_units.values().any(|(subject, is_running)| *is_running && *subject == watched.subject);
         if watched.recompute_state(&self.graph, self.boot, clocks, self.reloading) {
             let subject = watched.subject.clone();
             let state = watched.state();
@@ -341,7 +352,7 @@ impl UnitObserver {
             self.states.send_modify(|states| {
                 states.insert(subject.clone(), state);
             });
-            self.news.push(BackendEvent::Unit(subject, state));
+            self.pending_events.push(BackendEvent::Unit(subject, state));
         }
     }
 }

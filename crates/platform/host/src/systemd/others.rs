@@ -21,7 +21,7 @@ const START_COMMAND_LISTS: [&str; 4] = ["ExecStartPre", "ExecStart", "ExecStartP
 const CLD_EXITED: i32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OtherUnitPhase {
+pub enum UnwatchedUnitPhase {
     Failed,
     /// A run has ended, and systemd will start another.
     AwaitsRestart,
@@ -32,17 +32,17 @@ pub enum OtherUnitPhase {
 
 /// A unit that has failed or is busy. One that is stopped, mounted, listening or has finished its run is not sampled.
 #[derive(Clone, Debug)]
-pub struct OtherUnit {
+pub struct UnwatchedUnit {
     pub name: String,
-    pub phase: OtherUnitPhase,
+    pub phase: UnwatchedUnitPhase,
     /// systemd's `NRestarts`.
     pub restarts: u32,
     /// Read only if the unit has failed or was restarted.
-    pub details: Option<OtherDetails>,
+    pub details: Option<UnwatchedUnitDetails>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct OtherDetails {
+pub struct UnwatchedUnitDetails {
     /// When it entered its phase, on `CLOCK_MONOTONIC`.
     pub changed_at: Timestamp,
     /// systemd's `Result`, which each start resets to `success`.
@@ -58,32 +58,32 @@ pub struct OtherDetails {
 
 /// Samples the units that have failed or are busy. It skips transient units, per-connection instances, and each unit
 /// for whose name or alias `is_left_out` returns true.
-pub async fn sample_units(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>, BusError> {
+pub async fn sample_units(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<UnwatchedUnit>, BusError> {
     let connection = bus::connect_for_reads().await?;
     let states = ["failed", "activating", "deactivating", "reloading", "running"];
     let patterns = ["*.service", "*.mount", "*.socket"];
     let listed = bus::manager_proxy(&connection).await?.list_units_by_patterns(&states, &patterns).await?;
 
-    let mut accepts = BTreeMap::new();
+    let mut accept_by_socket = BTreeMap::new();
     let mut units = Vec::new();
     for (name, _, _, active_state, sub_state, ..) in listed {
         if is_left_out(&name) || Path::new(TRANSIENT_DIR).join(&name).exists() {
             continue;
         }
         if let Some(socket) = socket_of_instance(&name) {
-            if !accepts.contains_key(&socket) {
-                accepts.insert(socket.clone(), accepts_connections(&connection, &socket).await?);
+            if !accept_by_socket.contains_key(&socket) {
+                accept_by_socket.insert(socket.clone(), has_accept_enabled(&connection, &socket).await?);
             }
-            if accepts[&socket] {
+            if accept_by_socket[&socket] {
                 continue;
             }
         }
 
         let phase = match active_state.as_str() {
-            "failed" => OtherUnitPhase::Failed,
-            "activating" if sub_state.starts_with("auto-restart") => OtherUnitPhase::AwaitsRestart,
-            "activating" | "deactivating" => OtherUnitPhase::Changing,
-            _ => OtherUnitPhase::Running,
+            "failed" => UnwatchedUnitPhase::Failed,
+            "activating" if sub_state.starts_with("auto-restart") => UnwatchedUnitPhase::AwaitsRestart,
+            "activating" | "deactivating" => UnwatchedUnitPhase::Changing,
+            _ => UnwatchedUnitPhase::Running,
         };
         units.extend(read_unit(&connection, name, phase, &is_left_out).await?);
     }
@@ -92,7 +92,10 @@ pub async fn sample_units(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<Othe
 
 /// Waits for `until`, and returns how the last run of each of these services has ended meanwhile. A sample seldom shows
 /// that, because systemd forgets it at the restart, 100 ms later.
-pub async fn collect_run_ends(units: &[String], until: impl Future<Output = ()>) -> BTreeMap<String, OtherDetails> {
+pub async fn collect_run_ends(
+    units: &[String],
+    until: impl Future<Output = ()>,
+) -> BTreeMap<String, UnwatchedUnitDetails> {
     let mut ends = BTreeMap::new();
     let listen = async {
         if !units.is_empty()
@@ -112,14 +115,14 @@ pub async fn collect_run_ends(units: &[String], until: impl Future<Output = ()>)
 
 /// Stores in `ends` how each run of these units ends, until the connection fails. systemd sends the D-Bus signals only
 /// because the observer of the subjects has subscribed.
-async fn record_run_ends(units: &[String], ends: &mut BTreeMap<String, OtherDetails>) -> Result<(), BusError> {
+async fn record_run_ends(units: &[String], ends: &mut BTreeMap<String, UnwatchedUnitDetails>) -> Result<(), BusError> {
     let connection = bus::connect_for_reads().await?;
     let daemon = bus::bus_proxy(&connection).await?;
 
     let mut by_path = BTreeMap::new();
     for unit in units {
         let path = bus::unit_object_path(unit);
-        bus::follow_unit(&daemon, &path).await?;
+        bus::subscribe_to_unit(&daemon, &path).await?;
         by_path.insert(path, unit.clone());
     }
 
@@ -135,7 +138,7 @@ async fn record_run_ends(units: &[String], ends: &mut BTreeMap<String, OtherDeta
 }
 
 /// The object path and the details in a service's `PropertiesChanged`, if its run is over.
-fn parse_run_end(message: &Message) -> Option<(String, OtherDetails)> {
+fn parse_run_end(message: &Message) -> Option<(String, UnwatchedUnitDetails)> {
     let path = message.header().path()?.to_string();
     let body = message.body();
     let (_, changed, _): (&str, BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize().ok()?;
@@ -153,7 +156,8 @@ fn socket_of_instance(unit: &str) -> Option<String> {
     is_numbered.then(|| format!("{template}.socket"))
 }
 
-async fn accepts_connections(connection: &Connection, socket: &str) -> Result<bool, BusError> {
+/// Whether the socket unit has `Accept=yes`, and so starts one service instance for each connection.
+async fn has_accept_enabled(connection: &Connection, socket: &str) -> Result<bool, BusError> {
     let accept = bus::properties_proxy(connection, bus::unit_object_path(socket))
         .await?
         .get(SOCKET.try_into()?, "Accept")
@@ -166,9 +170,9 @@ async fn accepts_connections(connection: &Connection, socket: &str) -> Result<bo
 async fn read_unit(
     connection: &Connection,
     name: String,
-    phase: OtherUnitPhase,
+    phase: UnwatchedUnitPhase,
     is_left_out: impl Fn(&str) -> bool,
-) -> Result<Option<OtherUnit>, BusError> {
+) -> Result<Option<UnwatchedUnit>, BusError> {
     let unit = bus::properties_proxy(connection, bus::unit_object_path(&name)).await?;
     let interface = match name.rsplit('.').next() {
         Some("mount") => MOUNT,
@@ -180,8 +184,8 @@ async fn read_unit(
         SERVICE => u32::try_from(unit.get(SERVICE.try_into()?, "NRestarts").await?).unwrap_or(0),
         _ => 0,
     };
-    if restarts == 0 && matches!(phase, OtherUnitPhase::Changing | OtherUnitPhase::Running) {
-        return Ok(Some(OtherUnit { name, phase, restarts, details: None }));
+    if restarts == 0 && matches!(phase, UnwatchedUnitPhase::Changing | UnwatchedUnitPhase::Running) {
+        return Ok(Some(UnwatchedUnit { name, phase, restarts, details: None }));
     }
 
     let common = unit.get_all(UNIT.try_into()?).await?;
@@ -194,11 +198,13 @@ async fn read_unit(
     if is_alias_left_out {
         return Ok(None);
     }
-    Ok(Some(OtherUnit { name, phase, restarts, details: Some(parse_details(&properties)) }))
+    Ok(Some(UnwatchedUnit { name, phase, restarts, details: Some(parse_details(&properties)) }))
 }
 
-fn parse_details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
-    let mut details = OtherDetails::default();
+/// Extracts a unit's details from its D-Bus properties. The exit is that of the main process if it failed, and
+/// otherwise that of the first start command that failed.
+fn parse_details(properties: &BTreeMap<&str, &Variant<'_>>) -> UnwatchedUnitDetails {
+    let mut details = UnwatchedUnitDetails::default();
     let mut links = UnitLinks::default();
     for (&name, value) in properties {
         match (name, value) {
@@ -216,7 +222,7 @@ fn parse_details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
         _ => None,
     };
     let mut commands = START_COMMAND_LISTS.iter().flat_map(|list| array_elements(properties, list));
-    OtherDetails {
+    UnwatchedUnitDetails {
         exit: main_exit.or_else(|| commands.find_map(failed_command_exit)),
         has_timer: links.triggered_by.iter().any(|trigger| trigger.ends_with(".timer")),
         linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by, links.triggers]
@@ -225,6 +231,7 @@ fn parse_details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
     }
 }
 
+/// The elements of the property `name`. There are none if it is missing or is not an array.
 fn array_elements<'a, 'v>(
     properties: &BTreeMap<&str, &'a Variant<'v>>,
     name: &str,
@@ -244,6 +251,7 @@ fn failed_command_exit(command: &Variant<'_>) -> Option<LastExit> {
     failed_exit(code, status)
 }
 
+/// Decodes a process's `si_code` and `si_status` into an exit status or a signal. Returns `None` for status 0.
 fn failed_exit(code: &Variant<'_>, status: &Variant<'_>) -> Option<LastExit> {
     match (code, status) {
         (_, Variant::I32(0)) => None,

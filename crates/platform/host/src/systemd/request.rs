@@ -104,6 +104,8 @@ impl ActionRequest {
         serde_json::to_string(&line).expect("texts and numbers are JSON") + "\n"
     }
 
+    /// Parses the fields of a request. Returns `None` if one is malformed, or if a step that is not a runbook's names a
+    /// fault class on which agents cannot vote.
     fn from_line(line: &RequestLine) -> Option<Self> {
         let step = StepId::decode(line.rung);
         let is_runbook = step.runbook_step().is_some();
@@ -164,24 +166,25 @@ pub async fn read_result(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Act
     }
 }
 
+/// Reads one message from the executor. Returns `None` if the connection is closed or the message is malformed.
 async fn read_reply(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<ExecutorReply> {
     socket::read_line(&mut stream.take(MAX_LINE)).await.ok()?
 }
 
 /// Reads one request. Fails with `InvalidData` if it is malformed.
 pub async fn read_request(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<ActionRequest> {
-    let line = socket::read_line(&mut stream.take(MAX_LINE)).await.map_err(io_error)?;
+    let line = socket::read_line(&mut stream.take(MAX_LINE)).await.map_err(into_io_error)?;
     let Some(line) = line else { return Err(io::ErrorKind::UnexpectedEof.into()) };
     ActionRequest::from_line(&line).ok_or_else(malformed_request_error)
 }
 
 /// Tells the warden that the action is starting. Returns false if the warden has disconnected, which cancels the
 /// request.
-pub async fn announce_start(stream: &mut BufReader<UnixStream>) -> bool {
+pub async fn announce_start(warden: &mut BufReader<UnixStream>) -> bool {
     // The warden sends nothing after its request, so anything readable means that it disconnected.
-    let read = stream.get_ref().try_read(&mut [0]);
-    let is_connected = stream.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-    is_connected && socket::write_line(stream, &ExecutorReply::Begun {}).await.is_ok()
+    let read = warden.get_ref().try_read(&mut [0]);
+    let is_connected = warden.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+    is_connected && socket::write_line(warden, &ExecutorReply::Begun {}).await.is_ok()
 }
 
 /// Sends the action's result.
@@ -197,10 +200,11 @@ pub async fn send_result(
         Err(BackendError::Nonsense(why)) => ExecutorReply::Lost { why },
         Err(error @ BackendError::Unreachable { .. }) => ExecutorReply::Lost { why: error.to_string() },
     };
-    socket::write_line(stream, &reply).await.map_err(io_error)
+    socket::write_line(stream, &reply).await.map_err(into_io_error)
 }
 
-fn io_error(error: LineError) -> io::Error {
+/// Passes an I/O error on, and reports any other error as a malformed request.
+fn into_io_error(error: LineError) -> io::Error {
     if let LineError::Io(error) = error { error } else { malformed_request_error() }
 }
 
@@ -211,7 +215,7 @@ fn malformed_request_error() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systemd::{connection_lost, is_outcome_unknown};
+    use crate::systemd::{connection_lost_error, is_outcome_unknown};
 
     fn request() -> ActionRequest {
         ActionRequest {
@@ -273,9 +277,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_warden_can_tell_a_lost_result_from_a_failure() {
-        for sent in
-            [connection_lost(), BackendError::Nonsense("cancelled".into()), BackendError::Refused("status 1".into())]
-        {
+        for sent in [
+            connection_lost_error(),
+            BackendError::Nonsense("cancelled".into()),
+            BackendError::Refused("status 1".into()),
+        ] {
             let was_lost = is_outcome_unknown(&sent);
             let mut lines = Vec::new();
             socket::write_line(&mut lines, &ExecutorReply::Begun {}).await.unwrap();

@@ -11,8 +11,8 @@ use zeta_bft_policy::types::InvocationId;
 /// stopped the unit, so no repair may rest on this.
 pub async fn sample_unit(unit: &str) -> Option<UnitState> {
     let connection = bus::connect_for_reads().await.ok()?;
-    let facts = bus::read_properties(connection, bus::unit_object_path(unit)).await.ok()?;
-    facts.unit_state(UnitMemory::default(), clock::boot_id().ok()?, read_clocks())
+    let properties = bus::read_properties(connection, bus::unit_object_path(unit)).await.ok()?;
+    properties.unit_state(UnitMemory::default(), clock::boot_id().ok()?, read_clocks())
 }
 
 /// The state of a socket-activated service at one moment.
@@ -26,19 +26,21 @@ pub enum ServiceSample {
 }
 
 impl SystemdConnection {
+    /// Asks systemd whether a socket-activated service is running, idle or down. It is idle if it is inactive, loaded
+    /// and has no job.
     pub async fn sample_service(&self, unit: &str) -> Result<ServiceSample, BackendError> {
         let manager = bus::manager_proxy(&self.connection).await.map_err(failed_call_error)?;
         let listed = manager.list_units_by_names(&[unit]).await.map_err(failed_call_error)?;
-        let Some((_, _, load_state, active_state, _, _, path, job, ..)) = listed.into_iter().next() else {
+        let Some((_, _, load_state, active_state, _, _, path, job_id, ..)) = listed.into_iter().next() else {
             return Ok(ServiceSample::Down);
         };
 
         match active_state.as_str() {
             "active" => {
                 let invocation = bus::read_invocation_id(&self.connection, path.to_string()).await;
-                invocation.map(ServiceSample::Running).map_err(|lost| BackendError::Nonsense(lost.to_string()))
+                invocation.map(ServiceSample::Running).map_err(|error| BackendError::Nonsense(error.to_string()))
             }
-            "inactive" if load_state == "loaded" && job == 0 => Ok(ServiceSample::Idle),
+            "inactive" if load_state == "loaded" && job_id == 0 => Ok(ServiceSample::Idle),
             _ => Ok(ServiceSample::Down),
         }
     }

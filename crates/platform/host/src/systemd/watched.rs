@@ -18,14 +18,14 @@ use zeta_bft_policy::types::{BootId, InvocationId, SubjectName, Timestamp};
 pub(super) struct WatchedUnit {
     pub(super) subject: SubjectName,
     pub(super) unit: String,
-    pub(super) facts: UnitProperties,
+    pub(super) properties: UnitProperties,
     /// Counts the unit's `PropertiesChanged` D-Bus signals, so that a read can be repeated if one arrived during it.
-    pub(super) signals: u64,
+    pub(super) signal_count: u64,
     pub(super) memory: UnitMemory,
     /// Whether the operator has stopped the unit since a repair's final check. Unlike `memory`, no later job clears it.
     pub(super) was_stopped_since_check: bool,
     /// Whether the last reported state is provisional, because systemd might still restart the unit.
-    settling: bool,
+    is_provisional: bool,
     /// When the last reported state expires for another reason.
     expires_at: Option<Timestamp>,
     reported: Option<Option<UnitState>>,
@@ -41,11 +41,11 @@ impl WatchedUnit {
         Self {
             subject: wanted.subject.clone(),
             unit: wanted.unit.clone(),
-            facts: UnitProperties::default(),
-            signals: 0,
+            properties: UnitProperties::default(),
+            signal_count: 0,
             memory,
             was_stopped_since_check: false,
-            settling: false,
+            is_provisional: false,
             expires_at: None,
             reported: None,
             details: WatchedUnitDetails::default(),
@@ -67,33 +67,33 @@ impl WatchedUnit {
         clocks: ClockReadings,
         reloading: bool,
     ) -> bool {
-        self.settling = !reloading && self.facts.restart_grace_left(clocks).is_some();
-        if let Some(ending) = graph.ending(&self.unit)
+        self.is_provisional = !reloading && self.properties.restart_grace_left(clocks).is_some();
+        if let Some(ending) = graph.ending_if_down(&self.unit)
             && ending.origin != self.unit
             && ending.event != EndingEvent::Stopped
         {
             // What looked like the operator's stop was in fact caused by another unit.
-            self.memory.stopped = None;
+            self.memory.stopped_invocation = None;
             self.was_stopped_since_check = false;
         }
 
-        let own_state = if reloading { None } else { self.facts.unit_state(self.memory, boot, clocks) };
-        let is_stop_saved = self.memory.stopped == Some(self.facts.invocation());
-        let reading = own_state.map(|state| graph.judge(&self.unit, state, is_stop_saved, self.expected, clocks));
-        self.expires_at = reading.as_ref().and_then(|reading| reading.expires_at);
+        let own_state = if reloading { None } else { self.properties.unit_state(self.memory, boot, clocks) };
+        let is_stop_saved = self.memory.stopped_invocation == Some(self.properties.invocation());
+        let judged = own_state.map(|state| graph.judge_unit(&self.unit, state, is_stop_saved, self.expected, clocks));
+        self.expires_at = judged.as_ref().and_then(|judged| judged.expires_at);
 
         let mut has_new_details = false;
         let mut state = None;
-        if let Some(JudgedUnit { state: judged_state, context, .. }) = reading {
-            let details = WatchedUnitDetails { context, ending: graph.ending(&self.unit).cloned() };
+        if let Some(JudgedUnit { state: judged_state, context, .. }) = judged {
+            let details = WatchedUnitDetails { context, ending: graph.ending_if_down(&self.unit).cloned() };
             has_new_details = std::mem::replace(&mut self.details, details) != self.details;
             state = Some(match &mut self.wrapper {
-                Some(check) => check.apply(judged_state, &self.facts.definition, clocks.boot),
+                Some(check) => check.mark_if_not_wrapper(judged_state, &self.properties.definition, clocks.boot),
                 None => judged_state,
             });
         } else if !reloading {
             // The note names the state that could not be read.
-            let note = self.facts.note(clocks);
+            let note = self.properties.status_note(clocks);
             has_new_details = std::mem::replace(&mut self.details.context.note, note) != self.details.context.note;
         }
 
@@ -104,8 +104,8 @@ impl WatchedUnit {
 
     /// The time until the state must be recomputed even if no D-Bus signal arrives.
     pub(super) fn time_until_recompute(&self, clocks: ClockReadings) -> Option<Duration> {
-        if self.settling {
-            return Some(self.facts.restart_grace_left(clocks).unwrap_or_default());
+        if self.is_provisional {
+            return Some(self.properties.restart_grace_left(clocks).unwrap_or_default());
         }
         self.expires_at.map(|at| at.saturating_since(clocks.boot))
     }
@@ -114,14 +114,15 @@ impl WatchedUnit {
     /// changes: the unit thaws after `systemctl freeze`, or its launcher script `exec`s the wrapper.
     pub(super) fn needs_polling(&self) -> bool {
         let running = self.state().is_some_and(|state| state.is_running());
-        self.facts.is_frozen() || (running && self.wrapper.as_ref().is_some_and(WrapperCheck::saw_other_process))
+        self.properties.is_frozen() || (running && self.wrapper.as_ref().is_some_and(WrapperCheck::saw_other_process))
     }
 
-    /// Remembers what the last job did to the unit's current run.
+    /// Remembers whether the last job was the operator's stop, or a start that a dependency blocked, for the unit's
+    /// current invocation.
     pub(super) fn remember_job_end(&mut self, end: JobEnd) {
-        let run = self.facts.invocation();
-        self.memory.stopped = (end == JobEnd::Stopped).then_some(run);
-        self.memory.dependency = (end == JobEnd::Blocked).then_some(run);
+        let invocation = self.properties.invocation();
+        self.memory.stopped_invocation = (end == JobEnd::Stopped).then_some(invocation);
+        self.memory.blocked_invocation = (end == JobEnd::Blocked).then_some(invocation);
         self.was_stopped_since_check |= end == JobEnd::Stopped;
     }
 }
@@ -166,17 +167,18 @@ pub struct UnitToWatch {
     pub(super) subject: SubjectName,
     pub(super) unit: String,
     /// The units of the subject's repair steps.
-    pub rungs: Vec<String>,
+    pub repair_step_units: Vec<String>,
     /// Whether the unit is expected to run the wrapper of the persona named `subject`.
     pub(super) is_persona: bool,
     /// The failed invocation that the operator is known to have stopped before the watch began.
-    pub stopped: Option<InvocationId>,
+    pub stopped_invocation: Option<InvocationId>,
     /// How the unit's last run ended, if that was seen before the watch began.
     pub ending: Option<RunEnding>,
     pub expected: UnitExpectations,
 }
 
 impl UnitToWatch {
+    /// Describes a subject's unit, with the units of those steps of its repair ladder that run in a unit of their own.
     pub fn new<'a>(
         subject: &SubjectName,
         unit: &str,
@@ -184,14 +186,14 @@ impl UnitToWatch {
         ladder: impl Iterator<Item = &'a RungPolicy>,
     ) -> Self {
         let steps = ladder.enumerate().filter(|(_, step)| steps::runs_in_own_unit(&step.action));
-        let rungs = steps.map(|(number, step)| steps::unit_name_for(subject, number, &step.action)).collect();
+        let rungs = steps.map(|(number, step)| steps::step_unit_name(subject, number, &step.action)).collect();
         let expected = UnitExpectations::default();
         Self {
             subject: subject.clone(),
             unit: unit.to_owned(),
-            rungs,
+            repair_step_units: rungs,
             is_persona,
-            stopped: None,
+            stopped_invocation: None,
             ending: None,
             expected,
         }
@@ -224,10 +226,10 @@ mod tests {
             ("Result", "signal"),
             ("Restart", "on-failure"),
         ] {
-            watched.facts.set_property(name, &Variant::from(text));
+            watched.properties.set_property(name, &Variant::from(text));
         }
-        watched.facts.set_property("StateChangeTimestampMonotonic", &Variant::from(at));
-        watched.facts.set_property("InvocationID", &Variant::from(vec![2u8; 16]));
+        watched.properties.set_property("StateChangeTimestampMonotonic", &Variant::from(at));
+        watched.properties.set_property("InvocationID", &Variant::from(vec![2u8; 16]));
         watched
     }
 
@@ -251,7 +253,7 @@ mod tests {
         let mut watched = failed(1_000_000);
         watched.remember_job_end(JobEnd::Stopped);
         watched.remember_job_end(JobEnd::TakenDown);
-        assert_eq!((watched.memory.stopped, watched.was_stopped_since_check), (None, true));
+        assert_eq!((watched.memory.stopped_invocation, watched.was_stopped_since_check), (None, true));
     }
 
     #[test]

@@ -23,20 +23,20 @@ const NAME_MAX: usize = 15;
 pub struct ServiceDefinition {
     /// The words of `ExecStart=`, including those inside a `sh -c` argument.
     words: Vec<String>,
-    notifies: bool,
+    is_notify_type: bool,
 }
 
 impl ServiceDefinition {
     /// Parses the text of `ExecStart=`.
     pub fn from_exec_start(exec_start: &str) -> Self {
         let words = exec_start.split(|c: char| c.is_whitespace() || "'\";".contains(c));
-        Self { words: words.filter(|word| !word.is_empty()).map(str::to_owned).collect(), notifies: false }
+        Self { words: words.filter(|word| !word.is_empty()).map(str::to_owned).collect(), is_notify_type: false }
     }
 
-    /// Stores one D-Bus property.
+    /// Stores the D-Bus property `Type` or `ExecStart`. Of `ExecStart`, it keeps the words of all commands' arguments.
     pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         match (name, value) {
-            ("Type", Variant::Str(kind)) => self.notifies = kind.starts_with("notify"),
+            ("Type", Variant::Str(kind)) => self.is_notify_type = kind.starts_with("notify"),
             ("ExecStart", Variant::Array(commands)) => {
                 let mut text = String::new();
                 for command in commands.iter() {
@@ -55,7 +55,7 @@ impl ServiceDefinition {
     }
 
     /// The program before the word `wrap` in `ExecStart=`, and the value of `--persona`.
-    fn wrap_command(&self) -> Option<(&str, &str)> {
+    fn wrapper_program_and_persona(&self) -> Option<(&str, &str)> {
         let wrap_index = self.words.iter().position(|word| word == "wrap")?;
         let mut options = self.words[wrap_index..].iter().skip_while(|word| !word.starts_with("--persona"));
         let persona = match options.next()?.split_once('=') {
@@ -68,13 +68,13 @@ impl ServiceDefinition {
     }
 
     pub(super) fn starts_a_wrapper(&self) -> bool {
-        self.wrap_command().is_some()
+        self.wrapper_program_and_persona().is_some()
     }
 
     /// Whether `ExecStart=` runs the wrapper of `persona`. If the value of `--persona` is a variable, such as `$P`, it
     /// matches any persona.
-    pub fn names_wrapper(&self, persona: &str) -> bool {
-        self.wrap_command().is_some_and(|(_, named)| named == persona || named.contains('$'))
+    pub fn starts_wrapper_for(&self, persona: &str) -> bool {
+        self.wrapper_program_and_persona().is_some_and(|(_, named)| named == persona || named.contains('$'))
     }
 
     /// Whether a process with this name is the wrapper. `None` if systemd has forked it but not yet executed a program.
@@ -82,7 +82,7 @@ impl ServiceDefinition {
         if process.starts_with('(') || process.starts_with("systemd") || process.parse::<u32>().is_ok() {
             return None;
         }
-        let program = self.wrap_command().and_then(|(program, _)| program.rsplit('/').next());
+        let program = self.wrapper_program_and_persona().and_then(|(program, _)| program.rsplit('/').next());
         // Nix's `wrapProgram` renames the binary to `.zeta-bft-wrapped`.
         let mut names = ["zeta-bft", ".zeta-bft-wrapped"].into_iter().chain(program);
         Some(names.any(|name| name.bytes().take(NAME_MAX).eq(process.bytes())))
@@ -116,16 +116,25 @@ impl WrapperCheck {
 
     /// Marks `state` as [`Enablement::NotFound`] if the unit runs something other than the wrapper, so that it is never
     /// repaired. The state of a unit that the operator masked or stopped is returned unchanged.
-    pub(super) fn apply(&mut self, state: UnitState, definition: &ServiceDefinition, now: Timestamp) -> UnitState {
+    pub(super) fn mark_if_not_wrapper(
+        &mut self,
+        state: UnitState,
+        definition: &ServiceDefinition,
+        now: Timestamp,
+    ) -> UnitState {
         let is_wrapper = match state.main_pid {
             Some(pid) if state.is_running() => definition.is_wrapper_process(pid),
             _ => None,
         };
-        self.apply_with_process(state, definition, is_wrapper, now)
+        self.mark_given_process(state, definition, is_wrapper, now)
     }
 
-    /// As [`Self::apply`], without I/O. `is_wrapper` says whether the main process is the wrapper, if that is known.
-    fn apply_with_process(
+    /// Marks `state` as [`Enablement::NotFound`] if the unit does not run this persona's wrapper, unless the operator
+    /// has masked or stopped it. `is_wrapper` says whether the main process is the wrapper, if that is known.
+    ///
+    /// If `ExecStart=` names no wrapper, it may be a launcher script. The last process seen then decides, or else
+    /// `Type=notify`.
+    fn mark_given_process(
         &mut self,
         state: UnitState,
         definition: &ServiceDefinition,
@@ -133,9 +142,9 @@ impl WrapperCheck {
         now: Timestamp,
     ) -> UnitState {
         self.last_process_was_wrapper = is_wrapper.or(self.last_process_was_wrapper);
-        let runs_wrapper = match definition.wrap_command() {
-            Some(_) => definition.names_wrapper(&self.persona) && is_wrapper != Some(false),
-            None => definition.words.is_empty() || self.last_process_was_wrapper.unwrap_or(definition.notifies),
+        let runs_wrapper = match definition.wrapper_program_and_persona() {
+            Some(_) => definition.starts_wrapper_for(&self.persona) && is_wrapper != Some(false),
+            None => definition.words.is_empty() || self.last_process_was_wrapper.unwrap_or(definition.is_notify_type),
         };
         let by_operator = matches!(classify_unit(&state, ExitZero::Operator, now), UnitReading::Operator(_));
         if runs_wrapper || state.enablement == Enablement::Masked || (by_operator && !state.is_running()) {
@@ -165,7 +174,7 @@ mod tests {
         };
         let definition = ServiceDefinition::from_exec_start(exec_start);
         let process = process.and_then(|name| definition.is_wrapper_name(name));
-        check.apply_with_process(state, &definition, process, Timestamp::ZERO).enablement == Enablement::NotFound
+        check.mark_given_process(state, &definition, process, Timestamp::ZERO).enablement == Enablement::NotFound
     }
 
     #[test]
@@ -201,7 +210,7 @@ mod tests {
         let stopped = UnitState::never_started(Incarnation::default());
         for state in [stopped, UnitState { enablement: Enablement::Masked, activity: Activity::Active, ..stopped }] {
             assert_eq!(
-                WrapperCheck::new("otto").apply_with_process(
+                WrapperCheck::new("otto").mark_given_process(
                     state,
                     &ServiceDefinition::from_exec_start(LOOP),
                     None,

@@ -49,8 +49,8 @@ impl ShownProperties {
             } else if let Some((key, value)) = line.split_once('=') {
                 match current.get_mut(key) {
                     // systemctl prints these properties once per item, so join the lines.
-                    Some(files) if matches!(key, "EnvironmentFiles" | "ExecStart") => {
-                        *files = format!("{files}\n{value}")
+                    Some(earlier_lines) if matches!(key, "EnvironmentFiles" | "ExecStart") => {
+                        *earlier_lines = format!("{earlier_lines}\n{value}")
                     }
                     _ => {
                         current.insert(key.to_owned(), value.to_owned());

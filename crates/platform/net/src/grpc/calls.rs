@@ -69,14 +69,15 @@ const PREFIX_LEN: usize = 5;
 #[derive(Clone)]
 pub(super) struct ConnectedClient<K: Ord> {
     /// The client's connection slot.
-    pub(super) place: Arc<ConnectionSlot<K>>,
+    pub(super) connection_slot: Arc<ConnectionSlot<K>>,
     /// The client's process; `None` over TCP.
     pub(super) peer: Option<PeerProcess>,
     /// The list in which refused calls are recorded. Set only if the client is one of the committee's processes.
     pub(super) refusals: Option<RefusedProcesses>,
 }
 
-/// Middleware that applies this module's limits to one call.
+/// Middleware that applies the limits on concurrent calls, message size and response time to one call. It records a
+/// refusal of one of the committee's processes, so that its silence is not taken for a hang.
 pub(super) async fn enforce_limits<K: Ord + Send + Sync + 'static>(request: Request, next: Next) -> Response {
     let Some(client) = request.extensions().get::<ConnectedClient<K>>() else {
         return Status::unauthenticated("cannot identify the caller").into_http();
@@ -88,10 +89,10 @@ pub(super) async fn enforce_limits<K: Ord + Send + Sync + 'static>(request: Requ
         if let Some(refusals) = &refusals
             && let Some(peer) = peer
         {
-            refusals.add(peer.pid, clock::now());
+            refusals.record(peer.pid, clock::now());
         }
     };
-    let Some(call) = client.place.begin_call().map(Arc::new) else {
+    let Some(call) = client.connection_slot.begin_call().map(Arc::new) else {
         record_refusal();
         return Status::resource_exhausted("too many concurrent calls").into_http();
     };
@@ -138,35 +139,35 @@ fn counted_body<K: Ord + Send + Sync + 'static>(body: Body, call: Arc<CallPermit
 /// Reads a request body eagerly into a bounded buffer, so that unread data does not use up the connection's HTTP/2
 /// flow-control window.
 fn buffered_body(body: Body, max_bytes: usize) -> Body {
-    // The channel is unbounded, but `waiting` limits the bytes in it.
+    // The channel is unbounded, but `buffered_bytes` limits the bytes in it.
     let (messages, receiver) = mpsc::unbounded_channel();
-    let waiting = Arc::new(AtomicUsize::new(0));
-    tokio::spawn(read_messages(body, max_bytes, messages, Arc::clone(&waiting)));
+    let buffered_bytes = Arc::new(AtomicUsize::new(0));
+    tokio::spawn(read_messages(body, max_bytes, messages, Arc::clone(&buffered_bytes)));
     Body::from_stream(UnboundedReceiverStream::new(receiver).map(move |message: Result<Bytes, Status>| {
         if let Ok(message) = &message {
-            waiting.fetch_sub(message.len() + MESSAGE_OVERHEAD, Ordering::Relaxed);
+            buffered_bytes.fetch_sub(message.len() + MESSAGE_OVERHEAD, Ordering::Relaxed);
         }
         message
     }))
 }
 
 /// Splits `body` into whole gRPC messages and sends them to `messages`, until the body ends or breaks a limit.
-/// `waiting` counts the bytes that were sent and not yet received.
+/// `buffered_bytes` counts the bytes that were sent and not yet received.
 async fn read_messages(
     body: Body,
     max_bytes: usize,
     messages: mpsc::UnboundedSender<Result<Bytes, Status>>,
-    waiting: Arc<AtomicUsize>,
+    buffered_bytes: Arc<AtomicUsize>,
 ) {
     let reading = async {
         let mut frames = body.into_data_stream();
         let mut partial = Vec::new();
-        let mut deadline_at = clock::deadline(TIMEOUT);
+        let mut deadline = clock::deadline(TIMEOUT);
         loop {
             let frame = if partial.is_empty() {
                 frames.next().await
             } else {
-                tokio::time::timeout_at(deadline_at, frames.next())
+                tokio::time::timeout_at(deadline, frames.next())
                     .await
                     .map_err(|_| Status::deadline_exceeded("timed out waiting for the rest of a message"))?
             };
@@ -174,7 +175,7 @@ async fn read_messages(
             let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
 
             if partial.is_empty() {
-                deadline_at = clock::deadline(TIMEOUT);
+                deadline = clock::deadline(TIMEOUT);
             }
             // Copy the frame: keeping it would pin a larger part of the connection's buffer.
             partial.extend_from_slice(&frame);
@@ -182,24 +183,24 @@ async fn read_messages(
             while let Some(len) = first_message_len(&partial, max_bytes)? {
                 let message = Bytes::copy_from_slice(&partial[..len]);
                 let cost = len + MESSAGE_OVERHEAD;
-                if waiting.fetch_add(cost, Ordering::Relaxed) + cost > UNREAD_MESSAGES * max_bytes {
+                if buffered_bytes.fetch_add(cost, Ordering::Relaxed) + cost > UNREAD_MESSAGES * max_bytes {
                     return Err(Status::resource_exhausted("too many requests with unread responses"));
                 }
                 if messages.send(Ok(message)).is_err() {
                     return Ok(());
                 }
                 partial.drain(..len);
-                deadline_at = clock::deadline(TIMEOUT);
+                deadline = clock::deadline(TIMEOUT);
             }
         }
         if partial.is_empty() { Ok(()) } else { Err(Status::invalid_argument("the last message is truncated")) }
     };
 
-    let end = tokio::select! {
+    let result = tokio::select! {
         () = messages.closed() => return,
-        end = reading => end,
+        result = reading => result,
     };
-    if let Err(status) = end {
+    if let Err(status) = result {
         // Ignore the error if the receiver is gone.
         let _ = messages.send(Err(status));
     }
@@ -207,6 +208,7 @@ async fn read_messages(
 
 /// The length of the first message including its prefix, or `None` while it is incomplete.
 fn first_message_len(bytes: &[u8], max_bytes: usize) -> Result<Option<usize>, Status> {
+    // The prefix is a compression flag and a big-endian length.
     let Some(&[_, a, b, c, d]) = bytes.first_chunk::<PREFIX_LEN>() else { return Ok(None) };
     let len = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
     if len > max_bytes {

@@ -3,7 +3,7 @@
 //! A [`UnixConnection`] never reconnects by itself, so the remote process stays the same and a broken connection shows
 //! as a failed call. The caller reconnects, using [`JitteredBackoff`].
 
-use super::quiet_stream::QuietStream;
+use super::low_wakeup_stream::LowWakeupStream;
 use super::server::QUIET_KEEP_ALIVE;
 use super::{MAX_SOCKET_PATH, PeerProcess};
 use std::os::unix::ffi::OsStrExt as _;
@@ -50,11 +50,11 @@ pub async fn connect(path: &Path) -> Result<UnixConnection, UnixConnectError> {
 
 /// Like [`connect`], but sends keep-alive pings rarely. Use it if pings are not needed to detect a hung server. The
 /// kernel still closes the connection when the server exits.
-pub async fn connect_quietly(path: &Path) -> Result<UnixConnection, UnixConnectError> {
+pub async fn connect_with_rare_pings(path: &Path) -> Result<UnixConnection, UnixConnectError> {
     connect_with_keep_alive(path, QUIET_KEEP_ALIVE).await
 }
 
-/// As [`connect`], with the given keep-alive interval and timeout.
+/// Connects to a Unix socket within [`CONNECT_LIMIT`]. `keep_alive` is both the interval and the timeout of the pings.
 pub async fn connect_with_keep_alive(path: &Path, keep_alive: Duration) -> Result<UnixConnection, UnixConnectError> {
     let len = path.as_os_str().as_bytes().len();
     if len > MAX_SOCKET_PATH {
@@ -65,24 +65,25 @@ pub async fn connect_with_keep_alive(path: &Path, keep_alive: Duration) -> Resul
         .unwrap_or_else(|_| Err(UnixConnectError::TimedOut { path: path.to_owned() }))
 }
 
+/// Connects to the socket, identifies the server's process and does the HTTP/2 handshake, without a time limit.
 async fn dial(path: &Path, keep_alive: Duration) -> Result<UnixConnection, UnixConnectError> {
     use std::io::ErrorKind;
-    let refused = |source: std::io::Error| match source.kind() {
+    let connect_error = |source: std::io::Error| match source.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             UnixConnectError::Absent { path: path.to_owned(), source }
         }
         _ => UnixConnectError::Refused { path: path.to_owned(), source },
     };
-    let stream = UnixStream::connect(path).await.map_err(refused)?;
-    let peer = PeerProcess::from_stream(&stream).map_err(refused)?;
-    let channel = channel_over(QuietStream::new(stream).map_err(refused)?, keep_alive)
+    let stream = UnixStream::connect(path).await.map_err(connect_error)?;
+    let peer = PeerProcess::from_stream(&stream).map_err(connect_error)?;
+    let channel = single_use_channel(LowWakeupStream::new(stream).map_err(connect_error)?, keep_alive)
         .await
         .map_err(|source| UnixConnectError::Handshake { path: path.to_owned(), source })?;
     Ok(UnixConnection { channel, peer })
 }
 
 /// An HTTP/2 channel over `stream` that fails instead of reconnecting.
-pub(super) async fn channel_over<S>(stream: S, keep_alive: Duration) -> Result<Channel, tonic::transport::Error>
+pub(super) async fn single_use_channel<S>(stream: S, keep_alive: Duration) -> Result<Channel, tonic::transport::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {

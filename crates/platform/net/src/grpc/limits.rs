@@ -22,12 +22,12 @@ use zeta_bft_core::protocol::statement::Envelope;
 /// Connection and call counts for one socket or port, per client (a user or a certificate holder).
 #[derive(Debug)]
 pub struct ClientLimits<K: Ord> {
-    by_guest: Mutex<BTreeMap<K, ClientUsage>>,
+    usage_by_client: Mutex<BTreeMap<K, ClientUsage>>,
     /// Maximum connections in total.
     max_connections: usize,
     calls: Arc<Semaphore>,
     /// How many systemd units each client runs beyond its first. Each extra unit raises that client's limits.
-    further_units: BTreeMap<K, usize>,
+    extra_units: BTreeMap<K, usize>,
 }
 
 /// One client's open connections and calls.
@@ -52,44 +52,45 @@ impl<K: Ord> ClientLimits<K> {
     /// wrappers of f faulty personas, the most that the node tolerates, cannot take every connection.
     pub const ALL: usize = 128;
 
-    fn with_totals(connections: usize, calls: usize) -> Self {
-        let calls = Arc::new(Semaphore::new(calls));
-        Self { by_guest: Mutex::default(), max_connections: connections, calls, further_units: BTreeMap::new() }
+    fn with_totals(max_connections: usize, max_calls: usize) -> Self {
+        let calls = Arc::new(Semaphore::new(max_calls));
+        Self { usage_by_client: Mutex::default(), max_connections, calls, extra_units: BTreeMap::new() }
     }
 
     /// Creates connection and call limits that grow with the number of client systemd units. `users` lists each unit's
     /// user, so a user that runs two units appears twice.
     fn for_units(users: impl IntoIterator<Item = K>) -> Self {
-        let mut further_units = BTreeMap::new();
+        let mut extra_units = BTreeMap::new();
         let mut units = 0;
         for user in users {
-            further_units.entry(user).and_modify(|further| *further += 1).or_insert(0);
+            extra_units.entry(user).and_modify(|count| *count += 1).or_insert(0);
             units += 1;
         }
         let connections = Self::ALL + units * CONNECTIONS_PER_UNIT;
         let calls = CALLS_IN_TOTAL + units * CALLS_PER_UNIT;
-        Self { further_units, ..Self::with_totals(connections, calls) }
+        Self { extra_units, ..Self::with_totals(connections, calls) }
     }
 }
 
 impl<K: Ord + Clone> ClientLimits<K> {
     /// Reserves a connection slot for a client. `None` if a limit is reached.
-    pub fn admit(self: &Arc<Self>, guest: K) -> Option<ConnectionSlot<K>> {
-        let mut by_guest = self.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
-        let total_connections: usize = by_guest.values().map(|held| held.connections).sum();
+    pub fn admit(self: &Arc<Self>, client: K) -> Option<ConnectionSlot<K>> {
+        let mut usage_by_client = self.usage_by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let total_connections: usize = usage_by_client.values().map(|usage| usage.connections).sum();
         if total_connections >= self.max_connections {
             return None;
         }
 
-        let further = self.further_units.get(&guest).copied().unwrap_or(0);
-        let calls = || Arc::new(Semaphore::new(CALLS_PER_CLIENT + further * CALLS_PER_UNIT));
-        let held = by_guest.entry(guest.clone()).or_insert_with(|| ClientUsage { connections: 0, calls: calls() });
-        if held.connections >= Self::OF_ONE_USER + further * CONNECTIONS_PER_UNIT {
+        let extra_unit_count = self.extra_units.get(&client).copied().unwrap_or(0);
+        let calls = || Arc::new(Semaphore::new(CALLS_PER_CLIENT + extra_unit_count * CALLS_PER_UNIT));
+        let usage =
+            usage_by_client.entry(client.clone()).or_insert_with(|| ClientUsage { connections: 0, calls: calls() });
+        if usage.connections >= Self::OF_ONE_USER + extra_unit_count * CONNECTIONS_PER_UNIT {
             return None;
         }
 
-        held.connections += 1;
-        Some(ConnectionSlot { guests: Arc::clone(self), guest, calls: Arc::clone(&held.calls) })
+        usage.connections += 1;
+        Some(ConnectionSlot { limits: Arc::clone(self), client, calls: Arc::clone(&usage.calls) })
     }
 }
 
@@ -97,9 +98,9 @@ impl<K: Ord + Clone> ClientLimits<K> {
 /// person can control thousands of uids (subuid(5)).
 #[derive(Debug)]
 pub struct UnixSocketLimits {
-    known: BTreeSet<u32>,
+    committee_uids: BTreeSet<u32>,
     committee: Arc<ClientLimits<u32>>,
-    strangers: Arc<ClientLimits<u32>>,
+    outsiders: Arc<ClientLimits<u32>>,
 }
 
 impl UnixSocketLimits {
@@ -109,27 +110,27 @@ impl UnixSocketLimits {
         let users: Vec<u32> = users.into_iter().collect();
         let always = [0, rustix::process::geteuid().as_raw()];
         Self {
-            known: users.iter().copied().chain(always).collect(),
+            committee_uids: users.iter().copied().chain(always).collect(),
             committee: Arc::new(ClientLimits::for_units(users)),
-            strangers: Arc::new(ClientLimits::with_totals(2 * ClientLimits::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
+            outsiders: Arc::new(ClientLimits::with_totals(2 * ClientLimits::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
         }
     }
 
     /// Reserves a connection slot for a user, as [`ClientLimits::admit`] does.
     pub fn admit(&self, uid: u32) -> Option<ConnectionSlot<u32>> {
-        let pool = if self.is_committee_user(uid) { &self.committee } else { &self.strangers };
+        let pool = if self.is_committee_user(uid) { &self.committee } else { &self.outsiders };
         pool.admit(uid)
     }
 
     pub(super) fn is_committee_user(&self, uid: u32) -> bool {
-        self.known.contains(&uid)
+        self.committee_uids.contains(&uid)
     }
 }
 
 /// The uid of each configured unit. A unit without a user, as under `zeta-bft up`, gets this process's uid.
 pub fn unit_uids(policy: &Policy) -> Vec<u32> {
-    let own = rustix::process::geteuid().as_raw();
-    policy.subjects.values().map(|subject| subject.uid.unwrap_or(own)).collect()
+    let own_uid = rustix::process::geteuid().as_raw();
+    policy.subjects.values().map(|subject| subject.uid.unwrap_or(own_uid)).collect()
 }
 
 /// Extra connections allowed per unit. A daemon needs up to two per socket, and a restarted daemon may connect before
@@ -152,8 +153,8 @@ pub fn has_spare_descriptors(accepted: &impl AsRawFd) -> bool {
 /// A connection slot in [`ClientLimits`], released on drop.
 #[derive(Debug)]
 pub struct ConnectionSlot<K: Ord> {
-    guests: Arc<ClientLimits<K>>,
-    pub(super) guest: K,
+    limits: Arc<ClientLimits<K>>,
+    pub(super) client: K,
     calls: Arc<Semaphore>,
 }
 
@@ -162,8 +163,8 @@ impl<K: Ord> ConnectionSlot<K> {
     /// together have reached their limit.
     pub fn begin_call(self: &Arc<Self>) -> Option<CallPermit<K>> {
         let client_permit = Arc::clone(&self.calls).try_acquire_owned().ok()?;
-        let total_permit = Arc::clone(&self.guests.calls).try_acquire_owned().ok()?;
-        Some(CallPermit { _counted: [client_permit, total_permit], _place: Arc::clone(self) })
+        let total_permit = Arc::clone(&self.limits.calls).try_acquire_owned().ok()?;
+        Some(CallPermit { _permits: [client_permit, total_permit], _slot: Arc::clone(self) })
     }
 }
 
@@ -171,16 +172,16 @@ impl<K: Ord> ConnectionSlot<K> {
 /// reset its number of open calls by reconnecting.
 #[derive(Debug)]
 pub struct CallPermit<K: Ord> {
-    _counted: [OwnedSemaphorePermit; 2],
-    _place: Arc<ConnectionSlot<K>>,
+    _permits: [OwnedSemaphorePermit; 2],
+    _slot: Arc<ConnectionSlot<K>>,
 }
 
 impl<K: Ord> Drop for ConnectionSlot<K> {
     fn drop(&mut self) {
-        let mut by_guest = self.guests.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
-        match by_guest.get_mut(&self.guest) {
+        let mut usage_by_client = self.limits.usage_by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        match usage_by_client.get_mut(&self.client) {
             Some(held) if held.connections > 1 => held.connections -= 1,
-            _ => drop(by_guest.remove(&self.guest)),
+            _ => drop(usage_by_client.remove(&self.client)),
         }
     }
 }
@@ -264,9 +265,9 @@ impl<T> Clone for InboxSender<T> {
 }
 
 /// Creates an inbox with these two queue capacities.
-pub fn inbox_channel<T>(votes: usize, others: usize) -> (InboxSender<T>, Inbox<T>) {
-    let (vote_sender, votes) = mpsc::channel(votes.max(1));
-    let (other_sender, others) = mpsc::channel(others.max(1));
+pub fn inbox_channel<T>(vote_capacity: usize, other_capacity: usize) -> (InboxSender<T>, Inbox<T>) {
+    let (vote_sender, votes) = mpsc::channel(vote_capacity.max(1));
+    let (other_sender, others) = mpsc::channel(other_capacity.max(1));
     (InboxSender { votes: vote_sender, others: other_sender }, Inbox { votes, others })
 }
 
@@ -374,7 +375,7 @@ mod tests {
         let _other = connect(2000).begin_call().expect("another client can call");
         drop(open);
         assert!(connect(1000).begin_call().is_some());
-        assert_eq!(guests.by_guest.lock().unwrap().len(), 1, "disconnected clients are removed");
+        assert_eq!(guests.usage_by_client.lock().unwrap().len(), 1, "disconnected clients are removed");
     }
 
     #[tokio::test]

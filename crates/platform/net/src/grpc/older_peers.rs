@@ -34,12 +34,14 @@ pub trait ReadHeaders {
     fn read(&mut self, headers: &MetadataMap);
 }
 
+/// Wraps `message` in a request, and repeats as headers the fields that an older peer reads from headers.
 pub fn request_with_headers<T: WriteHeaders>(message: T) -> Request<T> {
     let mut request = Request::new(());
     message.write(request.metadata_mut());
     request.map(|()| message)
 }
 
+/// Wraps `message` in a response, and repeats as headers the fields that an older peer reads from headers.
 pub fn response_with_headers<T: WriteHeaders>(message: T) -> Response<T> {
     let mut response = Response::new(());
     message.write(response.metadata_mut());
@@ -52,7 +54,8 @@ pub fn read_request<T: ReadHeaders>(request: Request<T>) -> T {
     fill_from_headers(message, &headers)
 }
 
-/// The first message of a streamed request, if it has one.
+/// Takes the first message of a streamed request, if it has one, and fills the fields that an older peer sent as
+/// headers.
 pub async fn read_first_message<T: ReadHeaders>(request: Request<Streaming<T>>) -> Result<Option<T>, Status> {
     let (headers, _, mut messages) = request.into_parts();
     Ok(messages.message().await?.map(|message| fill_from_headers(message, &headers)))
@@ -76,6 +79,8 @@ impl<T: ReadHeaders> ResponseStream<T> {
         Self { headers, messages }
     }
 
+    /// Waits for the next message, and fills the fields that an older peer sent as headers. `None` once the stream has
+    /// ended.
     pub async fn message(&mut self) -> Result<Option<T>, Status> {
         Ok(self.messages.message().await?.map(|message| fill_from_headers(message, &self.headers)))
     }
@@ -92,6 +97,7 @@ fn write_number(headers: &mut MetadataMap, name: &'static str, number: Option<u6
     }
 }
 
+/// Adds the header with the value 1 if `is_set`. Otherwise the header is left out.
 fn write_flag(headers: &mut MetadataMap, name: &'static str, is_set: bool) {
     write_number(headers, name, is_set.then_some(1));
 }
@@ -181,7 +187,9 @@ pub enum ProblemListForm {
 }
 
 impl ProblemListForm {
-    pub fn wanted_by(request: &Request<QuorumRequest>) -> Self {
+    /// The form that the client asked for: with the request's field, with the header that an older client sends, or not
+    /// at all.
+    pub fn requested_by(request: &Request<QuorumRequest>) -> Self {
         if request.get_ref().with_problems {
             Self::Field
         } else if request.metadata().contains_key(PROBLEMS) {
@@ -191,10 +199,12 @@ impl ProblemListForm {
         }
     }
 
+    /// Wraps `view` in a response, with its problem list in this form.
     pub fn to_response(self, view: QuorumView) -> Response<QuorumView> {
         self.response_with_flag(self.convert_view(view))
     }
 
+    /// Wraps `views` in a streamed response, with each one's problem list in this form.
     pub fn to_streamed_response(
         self,
         views: impl Stream<Item = QuorumView>,

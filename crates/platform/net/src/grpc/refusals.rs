@@ -22,24 +22,26 @@ struct RefusalTimes {
     by_pid: BTreeMap<u32, Timestamp>,
     /// When `by_pid` was last too full to record a refusal. That pid is lost, so for the next [`KEPT_FOR`] every
     /// process is treated as refused.
-    overflow: Option<Timestamp>,
+    overflowed_at: Option<Timestamp>,
 }
 
 impl RefusedProcesses {
-    pub fn add(&self, pid: u32, now: Timestamp) {
+    /// Records that process `pid` was refused at `now`, and forgets expired refusals. If the list is full, it records
+    /// the time instead, so that every process counts as refused for a while.
+    pub fn record(&self, pid: u32, now: Timestamp) {
         let mut list = self.lock();
         list.by_pid.retain(|_, at| is_recent(*at, now));
         if list.by_pid.len() < MAX_LISTED {
             list.by_pid.insert(pid, now);
         } else {
-            list.overflow = Some(now);
+            list.overflowed_at = Some(now);
         }
     }
 
     /// Whether the process was refused recently, or may have been while the list was full.
-    pub fn includes(&self, pid: u32, now: Timestamp) -> bool {
+    pub fn was_refused_recently(&self, pid: u32, now: Timestamp) -> bool {
         let list = self.lock();
-        list.by_pid.get(&pid).into_iter().chain(&list.overflow).any(|at| is_recent(*at, now))
+        list.by_pid.get(&pid).into_iter().chain(&list.overflowed_at).any(|at| is_recent(*at, now))
     }
 
     fn lock(&self) -> MutexGuard<'_, RefusalTimes> {
@@ -59,19 +61,19 @@ mod tests {
     fn a_process_that_the_server_refused_stays_listed_until_the_entry_expires() {
         let refusals = RefusedProcesses::default();
         let start = Timestamp::ZERO;
-        refusals.add(7, start);
-        assert!(refusals.includes(7, start + KEPT_FOR / 2));
-        assert!(!refusals.includes(8, start));
-        assert!(!refusals.includes(7, start + KEPT_FOR));
+        refusals.record(7, start);
+        assert!(refusals.was_refused_recently(7, start + KEPT_FOR / 2));
+        assert!(!refusals.was_refused_recently(8, start));
+        assert!(!refusals.was_refused_recently(7, start + KEPT_FOR));
     }
 
     #[test]
     fn a_refused_process_still_counts_as_refused_when_the_list_is_full() {
         let refusals = RefusedProcesses::default();
         let start = Timestamp::ZERO;
-        (0..2000).for_each(|pid| refusals.add(pid, start));
+        (0..2000).for_each(|pid| refusals.record(pid, start));
         assert_eq!(refusals.lock().by_pid.len(), MAX_LISTED);
-        assert!((0..2000).all(|pid| refusals.includes(pid, start)));
-        assert!(!refusals.includes(1999, start + KEPT_FOR));
+        assert!((0..2000).all(|pid| refusals.was_refused_recently(pid, start)));
+        assert!(!refusals.was_refused_recently(1999, start + KEPT_FOR));
     }
 }

@@ -27,7 +27,7 @@ pub(super) enum ServerPhase {
     /// Accepts no new connections; open calls may finish.
     Draining,
     /// Closes all remaining connections.
-    Cut,
+    Closing,
 }
 
 /// Completes when the server has reached the `wanted` phase.
@@ -46,12 +46,12 @@ pub(super) struct RunningServer {
 
 impl RunningServer {
     /// Serves `routes` on the connections from `incoming`, with `grpc.health.v1` and server reflection for `services`.
-    /// `place` names the listener in logs. An idle connection is pinged every `keep_alive`.
+    /// `listener_name` is used in logs. An idle connection is pinged every `keep_alive`.
     pub(super) fn start<S, K>(
         services: &[&'static str],
         routes: Routes,
         incoming: mpsc::Receiver<std::io::Result<ClosableStream<S, ConnectedClient<K>>>>,
-        place: String,
+        listener_name: String,
         keep_alive: Duration,
     ) -> Self
     where
@@ -84,7 +84,7 @@ impl RunningServer {
                 reporter.set_service_status(name, tonic_health::ServingStatus::Serving).await;
             }
             if let Err(error) = server.await {
-                tracing::error!(place, %error, "gRPC server exited");
+                tracing::error!(place = listener_name, %error, "gRPC server exited");
             }
         });
         Self { phase, task, health }
@@ -106,7 +106,7 @@ impl RunningServer {
 
     /// Closes all connections at once.
     pub(super) fn close_connections(&self) {
-        self.phase.send_replace(ServerPhase::Cut);
+        self.phase.send_replace(ServerPhase::Closing);
     }
 
     /// Completes when the server task has exited.
@@ -134,17 +134,17 @@ fn reflection_route(services: &[&'static str]) -> axum::routing::MethodRouter {
     })
 }
 
-/// A connection that is closed when the `cut` future completes. On a server, the `client` field identifies the client,
-/// and counts against its connection limit until dropped.
+/// A connection that is closed when the `close_signal` future completes. On a server, the `client` field identifies the
+/// client, and counts against its connection limit until dropped.
 pub(super) struct ClosableStream<S, I> {
     stream: S,
     client: I,
-    cut: Pin<Box<dyn Future<Output = ()> + Send>>,
+    close_signal: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 impl<S, I> ClosableStream<S, I> {
-    pub(super) fn new(stream: S, client: I, cut: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { stream, client, cut: Box::pin(cut) }
+    pub(super) fn new(stream: S, client: I, close_signal: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { stream, client, close_signal: Box::pin(close_signal) }
     }
 }
 
@@ -158,8 +158,8 @@ impl<S, I: Clone + Send + Sync + 'static> Connected for ClosableStream<S, I> {
 
 impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for ClosableStream<S, I> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        // Once `cut` completes, close the connection by reporting end of file, as if the client had closed it.
-        if self.cut.as_mut().poll(cx).is_ready() {
+        // Once `close_signal` completes, close the connection by reporting end of file, as if the client had closed it.
+        if self.close_signal.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)

@@ -10,7 +10,7 @@
 use super::calls::ConnectedClient;
 pub use super::error::ServeError;
 use super::limits::{UnixSocketLimits, has_spare_descriptors};
-use super::quiet_stream::QuietStream;
+use super::low_wakeup_stream::LowWakeupStream;
 use super::refusals::RefusedProcesses;
 use super::running::{ClosableStream, RunningServer, ServerPhase, wait_for_phase};
 use super::{MAX_SOCKET_PATH, PeerProcess};
@@ -127,6 +127,8 @@ pub fn calling_process<T>(request: &tonic::Request<T>) -> Result<PeerProcess, St
     client.and_then(|client| client.peer).ok_or_else(|| Status::unauthenticated("cannot identify the caller"))
 }
 
+/// Binds a socket with permissions `mode`, after creating its directory and removing a stale socket. Also returns the
+/// identity of the new socket file.
 fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeError> {
     let len = path.as_os_str().as_bytes().len();
     if len > MAX_SOCKET_PATH {
@@ -151,7 +153,7 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
     Ok((UnixListener::from_std(listener).map_err(io("listen on"))?, file))
 }
 
-/// Removes a socket file that no process listens on.
+/// Removes a socket file that no process listens on. Fails if `path` is in use or is not a socket.
 fn remove_stale_socket(path: &Path) -> Result<(), ServeError> {
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     match std::fs::symlink_metadata(path) {
@@ -182,9 +184,9 @@ fn remove_stale_socket(path: &Path) -> Result<(), ServeError> {
 /// Identifies each new connection and, if the limits allow it, passes it to `accepted`. Ends when the server drains.
 async fn accept_connections(
     listener: UnixListener,
-    neighbours: UnixSocketLimits,
+    limits: UnixSocketLimits,
     refusals: RefusedProcesses,
-    accepted: mpsc::Sender<std::io::Result<ClosableStream<QuietStream, ConnectedClient<u32>>>>,
+    accepted: mpsc::Sender<std::io::Result<ClosableStream<LowWakeupStream, ConnectedClient<u32>>>>,
     phases: watch::Receiver<ServerPhase>,
 ) {
     let mut stopped = std::pin::pin!(wait_for_phase(phases.clone(), ServerPhase::Draining));
@@ -208,9 +210,9 @@ async fn accept_connections(
             }
         };
 
-        let has_files = has_spare_descriptors(&stream);
+        let has_descriptors = has_spare_descriptors(&stream);
         let (peer, stream) =
-            match PeerProcess::from_stream(&stream).and_then(|peer| Ok((peer, QuietStream::new(stream)?))) {
+            match PeerProcess::from_stream(&stream).and_then(|peer| Ok((peer, LowWakeupStream::new(stream)?))) {
                 Ok(identified) => identified,
                 Err(error) => {
                     if let Some(unsaid) = unidentified_log.say(clock::now()) {
@@ -220,22 +222,22 @@ async fn accept_connections(
                 }
             };
 
-        let refusals = neighbours.is_committee_user(peer.uid).then(|| refusals.clone());
-        let slot = if has_files { neighbours.admit(peer.uid) } else { None };
-        let Some(place) = slot else {
+        let refusals = limits.is_committee_user(peer.uid).then(|| refusals.clone());
+        let admitted = if has_descriptors { limits.admit(peer.uid) } else { None };
+        let Some(slot) = admitted else {
             if let Some(refusals) = refusals {
-                refusals.add(peer.pid, clock::now());
+                refusals.record(peer.pid, clock::now());
             }
             if let Some(unsaid) = over_limit_log.say(clock::now()) {
-                let why = if has_files { "too many connections" } else { "too few file descriptors left" };
+                let why = if has_descriptors { "too many connections" } else { "too few file descriptors left" };
                 tracing::warn!(uid = peer.uid, pid = peer.pid, unsaid, "connection rejected: {why}");
             }
             continue;
         };
 
-        let client = ConnectedClient { place: Arc::new(place), peer: Some(peer), refusals };
+        let client = ConnectedClient { connection_slot: Arc::new(slot), peer: Some(peer), refusals };
         if accepted
-            .send(Ok(ClosableStream::new(stream, client, wait_for_phase(phases.clone(), ServerPhase::Cut))))
+            .send(Ok(ClosableStream::new(stream, client, wait_for_phase(phases.clone(), ServerPhase::Closing))))
             .await
             .is_err()
         {

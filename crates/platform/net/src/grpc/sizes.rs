@@ -1,7 +1,8 @@
 //! The size limit of every gRPC method's messages, derived from the data that they carry.
 //!
-//! The build generates [`Method`] from the `.proto` files, so a new method does not compile until [`Method::limit`]
-//! gives it a limit. A crate that bounds its own data asserts at compile time that the data fits.
+//! The build generates [`Method`] from the `.proto` files, so a new method does not compile until
+//! [`Method::request_size_limit`] gives it a limit. A crate that bounds its own data asserts at compile time that the
+//! data fits.
 
 use zeta_bft_core::protocol::runbook::question::EvidenceNote;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -42,17 +43,18 @@ pub(super) enum SizeLimit {
 impl SizeLimit {
     const SMALL: Self = Self::Buffered(SMALL_MESSAGE);
 
-    const fn carrying(data_bytes: usize) -> Self {
+    /// The limit of a request that has up to `data_bytes` of data besides its small fields.
+    const fn for_payload(data_bytes: usize) -> Self {
         Self::Buffered(SMALL_MESSAGE + data_bytes)
     }
 
     /// The limit of a call to `path`. Only the committee's users can make the server buffer more than
     /// [`SMALL_MESSAGE`].
-    pub(super) fn for_path(path: &str, is_committee: bool) -> Self {
+    pub(super) fn for_path(path: &str, is_committee_user: bool) -> Self {
         let method = METHODS.iter().find(|(known, _)| *known == path);
-        match method.map(|(_, method)| method.limit()) {
+        match method.map(|(_, method)| method.request_size_limit()) {
             Some(Self::AfterCallerCheck) => Self::AfterCallerCheck,
-            Some(limit) if is_committee => limit,
+            Some(limit) if is_committee_user => limit,
             // Health and reflection are not listed.
             _ => Self::SMALL,
         }
@@ -60,15 +62,15 @@ impl SizeLimit {
 }
 
 impl Method {
-    const fn limit(self) -> SizeLimit {
+    const fn request_size_limit(self) -> SizeLimit {
         match self {
             // Signed statements from an agent's main process, and a persona's memory from a guard post.
             Self::WardenSubmit | Self::PeerExchange | Self::HostRun => SizeLimit::AfterCallerCheck,
 
-            Self::QuestionAsk | Self::QuestionDiagnose => SizeLimit::carrying(MAX_EVIDENCE),
-            Self::DiagnosisReport => SizeLimit::carrying(MAX_DIAGNOSIS),
-            Self::RunbookVote => SizeLimit::carrying(EvidenceNote::MAX_PER_AGENT),
-            Self::FleetGateReport => SizeLimit::carrying(PageCause::FLEET_ALERTS.len() * MAX_LINE),
+            Self::QuestionAsk | Self::QuestionDiagnose => SizeLimit::for_payload(MAX_EVIDENCE),
+            Self::DiagnosisReport => SizeLimit::for_payload(MAX_DIAGNOSIS),
+            Self::RunbookVote => SizeLimit::for_payload(EvidenceNote::MAX_PER_AGENT),
+            Self::FleetGateReport => SizeLimit::for_payload(PageCause::FLEET_ALERTS.len() * MAX_LINE),
 
             Self::DiagnosisStart
             | Self::FleetGateOverride

@@ -62,7 +62,7 @@ async fn a_process_that_cannot_open_a_challenge_stream_counts_as_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("warden.sock");
     let server = serve(&path, 0o600, [me().uid], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
-    let is_refused = || refused_processes(&server).includes(me().pid, zeta_bft_host::clock::now());
+    let is_refused = || refused_processes(&server).was_refused_recently(me().pid, zeta_bft_host::clock::now());
     asked(&path).await;
     assert!(!is_refused());
     let mut client = v1::warden_service_client::WardenServiceClient::new(connect(&path).await.unwrap().channel);

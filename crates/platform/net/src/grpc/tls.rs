@@ -166,6 +166,7 @@ impl HandshakeOutcome {
         }
     }
 
+    /// Classifies the error of a failed handshake.
     fn from_error(error: &std::io::Error) -> Self {
         use rustls::{CertificateError as Bad, Error, PeerIncompatible};
         let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else { return Self::Broken };

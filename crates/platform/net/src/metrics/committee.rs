@@ -28,24 +28,26 @@ pub struct CommitteeMetrics {
 }
 
 impl CommitteeMetrics {
+    /// Registers the metrics that the warden and the agents share, with a series for each subject and persona.
+    /// `is_isolated` says whether every wrapper and agent runs as a separate user.
     pub fn new(
         registry: &mut Registry,
         policy: &Policy,
         personas: &[PersonaId],
-        isolation: bool,
-        meanings: &MetricHelpTexts,
+        is_isolated: bool,
+        help_texts: &MetricHelpTexts,
     ) -> Self {
         let help = "1 if every wrapper and agent runs as a separate user, 0 if any share one";
-        register(registry, "zeta_bft_isolation", help, Gauge::<i64>::default()).set(isolation.into());
+        register(registry, "zeta_bft_isolation", help, Gauge::<i64>::default()).set(is_isolated.into());
 
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
-        let help = meanings.subject_state;
+        let help = help_texts.subject_state;
         let subject_state =
             FixedFamily::per_subject(registry, "zeta_bft_subject_state", help, &subjects, "state", StateName::ALL);
         let verdict = FixedFamily::per_subject(
             registry,
             "zeta_bft_verdict",
-            meanings.verdict,
+            help_texts.verdict,
             &subjects,
             "verdict",
             Verdict::ALL,
@@ -60,7 +62,7 @@ impl CommitteeMetrics {
             personas,
         );
         let votes =
-            FixedFamily::per_subject(registry, "zeta_bft_votes", meanings.votes, &subjects, "kind", VoteChoice::ALL);
+            FixedFamily::per_subject(registry, "zeta_bft_votes", help_texts.votes, &subjects, "kind", VoteChoice::ALL);
 
         let reasons = Rejection::ALL.iter().map(|reason| [reason.as_str()]);
         let rejected = FixedFamily::new(

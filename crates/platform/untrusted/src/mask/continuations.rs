@@ -35,7 +35,7 @@ impl MultilineMasker {
         let text = line.trim();
         let value = match expected {
             ExpectedNext::Indented { indent, is_text }
-                if indent_of(line) > indent && (is_text || !text.contains(": ")) =>
+                if indent_width(line) > indent && (is_text || !text.contains(": ")) =>
             {
                 self.0 = expected;
                 return if text.is_empty() { None } else { Some(text) };
@@ -43,34 +43,36 @@ impl MultilineMasker {
             ExpectedNext::ValueField => text.find("value").and_then(|at| pairs::strip_value_field(&text[at..])),
             _ => None,
         };
+        // `value: |` starts a YAML block of text, so the secret is on the lines that follow.
         if value.is_some_and(|value| value.starts_with(['|', '>'])) {
-            self.0 = ExpectedNext::Indented { indent: indent_of(line), is_text: true };
+            self.0 = ExpectedNext::Indented { indent: indent_width(line), is_text: true };
             return None;
         }
 
-        let mut body = full_key_line(line);
-        if body.is_none() && expected == ExpectedNext::KeyBody {
-            body = last_key_line(line);
+        let mut pem_body = full_pem_line(line);
+        if pem_body.is_none() && expected == ExpectedNext::KeyBody {
+            pem_body = last_pem_line(line);
         }
-        if body.is_some() {
+        if pem_body.is_some() {
             self.0 = ExpectedNext::KeyBody;
         }
 
         match value {
             Some(value) if !shapes::is_harmless(value) && !value.contains(MASK) => Some(value),
-            _ => body,
+            _ => pem_body,
         }
     }
 }
 
-/// The kind of secret that `line` announces for the lines after it, if any.
+/// The kind of secret that `line` announces for the lines after it, if any: a key's body after a PEM header, a `value:`
+/// field after `name: DB_PASSWORD`, or indented lines after a secret name that has no value yet.
 fn expected_after(line: &str) -> Option<ExpectedNext> {
     if line.contains("-----BEGIN ") {
         return Some(ExpectedNext::KeyBody);
     }
 
     let is_quoting = |c| " \r\\\"',-".contains(c);
-    let is_secret = |name| SecretName::parse(name).is_some_and(|name| name.is_sure && name.ends_in_secret);
+    let is_secret = |name| SecretName::parse(name).is_some_and(|name| name.is_unambiguous && name.ends_in_secret);
     let (name, value) = line.rsplit_once([':', '='])?;
     let name = name.trim_matches(is_quoting);
     let value = value.trim_matches(is_quoting);
@@ -79,21 +81,21 @@ fn expected_after(line: &str) -> Option<ExpectedNext> {
         return Some(ExpectedNext::ValueField);
     }
 
-    let is_text = matches!(value, "|" | ">");
-    let is_open = is_text || value.is_empty() || value.ends_with(['(', '[']);
-    if is_open && !name.contains(' ') && is_secret(name) {
-        return Some(ExpectedNext::Indented { indent: indent_of(line), is_text });
+    let is_text_block = matches!(value, "|" | ">");
+    let value_continues = is_text_block || value.is_empty() || value.ends_with(['(', '[']);
+    if value_continues && !name.contains(' ') && is_secret(name) {
+        return Some(ExpectedNext::Indented { indent: indent_width(line), is_text: is_text_block });
     }
     None
 }
 
-fn indent_of(line: &str) -> usize {
+fn indent_width(line: &str) -> usize {
     line.len() - line.trim_start().len()
 }
 
 /// The last word of `line`, if it has the width and the characters of a full line of a PEM key. It must have both
 /// cases, which rules out a digest.
-fn full_key_line(line: &str) -> Option<&str> {
+fn full_pem_line(line: &str) -> Option<&str> {
     let body = trailing_base64(line)?;
     let has_both_cases = body.contains(char::is_uppercase) && body.contains(char::is_lowercase);
     let has_full_width = (60..=76).contains(&body.trim_end_matches('=').len());
@@ -103,7 +105,7 @@ fn full_key_line(line: &str) -> Option<&str> {
 
 /// The last word of `line`, if it could be the last line of a PEM key. That line can have any width, so the word counts
 /// only if nothing but a log's prefix precedes it.
-fn last_key_line(line: &str) -> Option<&str> {
+fn last_pem_line(line: &str) -> Option<&str> {
     let body = trailing_base64(line)?;
     let before = line.trim_end().strip_suffix(body)?.trim_end();
     let stands_alone = before.is_empty() || before.ends_with([':', ']']);

@@ -46,19 +46,24 @@ pub(super) enum RunContext {
 
 impl RunContext {
     /// The context of `run`. `self` is the context of the `previous` run, and `gap` is the text between the two.
-    pub(super) fn next(self, previous: &str, gap: &str, run: &str) -> Self {
+    pub(super) fn for_next_run(self, previous: &str, gap: &str, run: &str) -> Self {
         let ends_word = gap.contains(|c: char| c.is_whitespace() || "\"'`,()<>".contains(c));
         let ends_path = ends_word || previous.is_empty() || gap.contains(['=', ':', ';', '&']);
-        let is_top =
+        let starts_file_path =
             (gap.ends_with('/') && list_contains(TOP_DIRECTORIES, run)) || gap.contains("./") || gap.contains("~/");
 
+        if gap == "://" && list_contains("http https ws wss", previous) {
+            return Self::Host;
+        }
+        if gap == "?" {
+            return Self::Query;
+        }
+
         match self {
-            _ if gap == "://" && list_contains("http https ws wss", previous) => Self::Host,
-            _ if gap == "?" => Self::Query,
             Self::Host if !ends_word && gap.contains('/') => Self::UrlPath,
             Self::Host | Self::UrlPath | Self::Query if !ends_word => self,
             Self::File if !ends_path => self,
-            _ if ends_path && is_top => Self::File,
+            _ if ends_path && starts_file_path => Self::File,
             _ => Self::Text,
         }
     }
@@ -69,6 +74,7 @@ impl RunContext {
     }
 }
 
+/// The UUID at the start of `text`, unless a letter or digit follows it.
 pub(super) fn leading_uuid(text: &str) -> Option<&str> {
     let fits = |(at, c): (usize, char)| if matches!(at, 8 | 13 | 18 | 23) { c == '-' } else { c.is_ascii_hexdigit() };
     let (uuid, rest) = text.split_at_checked(36)?;
@@ -77,7 +83,7 @@ pub(super) fn leading_uuid(text: &str) -> Option<&str> {
 }
 
 /// Whether `run` is a UUID, or a number of at least eight digits, which may be hexadecimal and have a short prefix.
-pub(super) fn is_number(run: &str) -> bool {
+pub(super) fn is_numeric_id(run: &str) -> bool {
     let digits = trailing_hex_digits(run);
     let prefix = &run[..run.len() - digits.len()];
     digits.len() >= MIN_HEX && prefix.len() <= MAX_PREFIX && !prefix.contains(char::is_uppercase)
@@ -88,7 +94,7 @@ pub(super) fn is_long_number(run: &str) -> bool {
     let digits = trailing_hex_digits(run);
     let is_decimal = digits.chars().all(|c| c.is_ascii_digit());
     let min_digits = if is_decimal { MAX_SHORT_DECIMAL + 1 } else { MAX_SHORT_HEX };
-    is_number(run) && digits.len() >= min_digits
+    is_numeric_id(run) && digits.len() >= min_digits
 }
 
 /// The hexadecimal digits at the end of `run`, with the dashes of a UUID.
@@ -101,8 +107,9 @@ pub(super) fn may_be_etcd_line(line: &str) -> bool {
     ["etcd", "raft", "member", "peer", "leader", "voter", "term ", "single-node"].iter().any(|word| line.contains(word))
 }
 
-/// Whether a long number without a label is harmless.
-pub(super) fn is_harmless_number(line: &str, number: &str, place: RunContext, is_etcd_line: bool) -> bool {
+/// Whether a long number without a label is harmless: a counter with many zeros, or part of the name of a file, host or
+/// unit. Outside a URL, so is a 64-bit id or address, a decimal fraction, a pod's UID or an image's tag.
+pub(super) fn is_harmless_number(line: &str, number: &str, context: RunContext, is_etcd_line: bool) -> bool {
     let range = range_in(line, number);
     let before = &line[..range.start];
     // A 64-bit number is harmless as the id of an etcd member. With a prefix, it is a memory address or a Rust symbol.
@@ -116,8 +123,8 @@ pub(super) fn is_harmless_number(line: &str, number: &str, place: RunContext, is
     let is_counter = number.contains("000000");
 
     is_counter
-        || is_in_name(line, number, place)
-        || (!place.is_url() && (has_64_bits || is_fraction || is_pod || is_image_tag))
+        || is_in_path_or_name(line, number, context)
+        || (!context.is_url() && (has_64_bits || is_fraction || is_pod || is_image_tag))
 }
 
 /// Whether `text` ends like `registry/name`.
@@ -127,7 +134,7 @@ fn ends_with_image_name(text: &str) -> bool {
 }
 
 /// Whether `second` shares the label of `first`, as in `hash A != B` or in a list.
-pub(super) fn are_compared(line: &str, first: &str, second: &str) -> bool {
+pub(super) fn shares_label(line: &str, first: &str, second: &str) -> bool {
     let between = &line[range_in(line, first).end..range_in(line, second).start];
     first.len() == second.len()
         && between.len() <= MAX_COMPARISON
@@ -135,20 +142,22 @@ pub(super) fn are_compared(line: &str, first: &str, second: &str) -> bool {
 }
 
 /// Whether `word` is part of a file's path, or of the name of a host, a unit or a file.
-pub(super) fn is_in_name(line: &str, word: &str, place: RunContext) -> bool {
+pub(super) fn is_in_path_or_name(line: &str, word: &str, context: RunContext) -> bool {
     let after = &line[range_in(line, word).end..];
     let length = after.bytes().take(MAX_NAME).take_while(|c| c.is_ascii_alphanumeric() || b"-_.".contains(c)).count();
     let ending = after[..length].trim_end_matches('.').rsplit_once('.').map(|(_, ending)| ending);
-    place == RunContext::File || (!place.is_url() && ending.is_some_and(|ending| list_contains(NAME_ENDINGS, ending)))
+    context == RunContext::File
+        || (!context.is_url() && ending.is_some_and(|ending| list_contains(NAME_ENDINGS, ending)))
 }
 
 pub(super) fn is_id_label(run: &str) -> bool {
     ID_LABELS.split(' ').chain(ID_PREFIXES.split(' ')).any(|label| label.eq_ignore_ascii_case(run))
 }
 
-/// Whether the words before `word` say that it is an id or a digest. The id or digest of a secret, as after `api_hash`,
-/// does not count.
-pub(super) fn is_labelled(line: &str, word: &str, place: RunContext) -> bool {
+/// Whether the words before `word` say that it is an id or a digest. An id's label must come directly before it, and
+/// does not count in a URL. A digest's label may be a few words away. The id or digest of a secret, as after
+/// `api_hash`, does not count.
+pub(super) fn is_labelled_as_id(line: &str, word: &str, context: RunContext) -> bool {
     let before = &line[..range_in(line, word).start];
     let runs = before.rsplit(|c: char| !c.is_ascii_alphanumeric()).filter(|run| !run.is_empty());
     let words_of =
@@ -159,11 +168,12 @@ pub(super) fn is_labelled(line: &str, word: &str, place: RunContext) -> bool {
     let is_its_label = |(distance, label): (usize, &String)| {
         let names_id = list_contains(ID_LABELS, label)
             || (list_contains(ID_PREFIXES, label) && before.ends_with(['_', '-']))
-            || (list_contains(NUMBERED_OBJECTS, label) && is_number(word));
-        let names_digest = list_contains(DIGEST_LABELS, label) && is_number(word) && !word.contains('-');
-        let names_secret = |owner: &String| owner == "api" || SecretName::parse(owner).is_some_and(|name| name.is_sure);
+            || (list_contains(NUMBERED_OBJECTS, label) && is_numeric_id(word));
+        let names_digest = list_contains(DIGEST_LABELS, label) && is_numeric_id(word) && !word.contains('-');
+        let names_secret =
+            |owner: &String| owner == "api" || SecretName::parse(owner).is_some_and(|name| name.is_unambiguous);
 
-        let applies = names_digest || (names_id && distance == 0 && !place.is_url());
+        let applies = names_digest || (names_id && distance == 0 && !context.is_url());
         applies && !nearest_first.get(distance + 1).is_some_and(names_secret)
     };
     let labels = nearest_first.iter().take(MAX_WORDS_TO_DIGEST).take_while(|word| !is_secret_name(word));

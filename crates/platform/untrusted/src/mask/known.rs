@@ -12,7 +12,8 @@ const MIN_LENGTH: usize = 6;
 pub struct KnownSecrets(BTreeSet<String>);
 
 impl KnownSecrets {
-    /// Remembers the secret in a setting, if it has one.
+    /// Remembers the secrets in the setting `name`: a password in a URL, the whole value if `name` suggests a secret,
+    /// or else the right side of a value like `TOKEN=x`.
     pub fn learn(&mut self, name: &str, value: &str) {
         if let Some(password) = url_password(value) {
             self.add(password);
@@ -56,12 +57,12 @@ impl KnownSecrets {
 
     /// Masks only the known values, also as JSON writes them, and changes nothing else. If `text` ends in the
     /// middle of a value, that part is masked too.
-    pub fn mask_values(&self, text: &str) -> String {
+    pub fn mask_known_values(&self, text: &str) -> String {
         let forms = self.plain_and_escaped();
         let found = forms.iter().flat_map(|form| text.matches(form.as_str())).collect();
         let mut masked = replace_with_mask(text, found).into_owned();
 
-        let unfinished = self.unfinished_length(masked.as_bytes());
+        let unfinished = self.partial_secret_len_at_end(masked.as_bytes());
         if unfinished >= MIN_LENGTH && masked.is_char_boundary(masked.len() - unfinished) {
             masked.replace_range(masked.len() - unfinished.., MASK);
         }
@@ -69,9 +70,10 @@ impl KnownSecrets {
     }
 
     /// How many bytes at the end of `text` are the start of a known value, but not all of it.
-    pub fn unfinished_length(&self, text: &[u8]) -> usize {
-        let longest = |form: &String| (1..form.len()).rfind(|length| text.ends_with(&form.as_bytes()[..*length]));
-        self.plain_and_escaped().iter().filter_map(longest).max().unwrap_or(0)
+    pub fn partial_secret_len_at_end(&self, text: &[u8]) -> usize {
+        let longest_prefix_at_end =
+            |form: &String| (1..form.len()).rfind(|length| text.ends_with(&form.as_bytes()[..*length]));
+        self.plain_and_escaped().iter().filter_map(longest_prefix_at_end).max().unwrap_or(0)
     }
 
     /// Each known value, both as it is and as JSON escapes it.
@@ -80,7 +82,8 @@ impl KnownSecrets {
         self.0.iter().cloned().chain(escaped).collect()
     }
 
-    /// Like [`Self::mask`] for each line of `text`. A line without a secret stays exactly as it is.
+    /// Masks the known values, and anything else that looks like a secret, in each line of `text`. A line without a
+    /// secret stays exactly as it is.
     pub fn mask_lines(&self, text: &str) -> String {
         let mut continuations = MultilineMasker::default();
         let mask_line = |line: &str| {

@@ -32,7 +32,7 @@ struct NamedValue<'a> {
     before: &'a str,
     name: &'a str,
     is_name_quoted: bool,
-    form: Separator,
+    separator: Separator,
     value: &'a str,
     is_value_quoted: bool,
     after: &'a str,
@@ -48,11 +48,11 @@ pub(super) fn find(line: &str) -> Vec<&str> {
 
         found.extend(secret);
         // Continue after the name, not after the value: in `--token password: x`, the value is also the next name.
-        let passed = match secret {
+        let skipped = match secret {
             Some(secret) if secret.len() > MAX_EXAMINED => secret,
             _ => name,
         };
-        at = range_in(line, passed).end;
+        at = range_in(line, skipped).end;
     }
     found
 }
@@ -63,26 +63,26 @@ fn is_name_character(c: char) -> bool {
 
 /// The secret value that follows `name`, which is a slice of `line`. `None` if the name or the value is harmless.
 fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
-    let place = range_in(line, name);
-    let before = &line[..place.start];
-    let unquoted = line[place.end..].trim_start_matches('\\').strip_prefix(QUOTES);
-    let (form, rest) = parse_separator(before, name, unquoted.unwrap_or(&line[place.end..]))?;
-    let kind = SecretName::parse(name)?;
+    let name_range = range_in(line, name);
+    let before = &line[..name_range.start];
+    let after_quoted_name = line[name_range.end..].trim_start_matches('\\').strip_prefix(QUOTES);
+    let (separator, rest) = parse_separator(before, name, after_quoted_name.unwrap_or(&line[name_range.end..]))?;
+    let name_kind = SecretName::parse(name)?;
 
-    let quoted = if form == Separator::Element {
+    let quoted = if separator == Separator::Element {
         None
-    } else if kind.ends_in_secret {
+    } else if name_kind.ends_in_secret {
         quoted_value(rest).or_else(|| wrapped_value(rest))
     } else {
         quoted_value(rest)
     };
-    let value = quoted.or_else(|| bare_value(rest, form))?;
+    let value = quoted.or_else(|| bare_value(rest, separator))?;
     let after = &line[range_in(line, value).end..];
     let pair = NamedValue {
         before,
         name,
-        is_name_quoted: unquoted.is_some(),
-        form,
+        is_name_quoted: after_quoted_name.is_some(),
+        separator,
         value,
         is_value_quoted: quoted.is_some(),
         after,
@@ -91,7 +91,7 @@ fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
     if value.len() > MAX_EXAMINED {
         return Some(value);
     }
-    if shapes::is_harmless(value) || !pair.is_secret(kind) {
+    if shapes::is_harmless(value) || !pair.is_secret(name_kind) {
         return None;
     }
 
@@ -99,32 +99,33 @@ fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
     Some(&line[range.start..range.end + pair.rest_of_value().len()])
 }
 
-/// Reads the separator at the start of `text`, and returns the text after it.
-fn parse_separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Separator, &'a str)> {
+/// Recognises the separator between a name and its value at the start of `after_name`, such as `=`, `: ` or the space
+/// after a flag. Returns its kind and the text after it. `before_name` is the line up to the name.
+fn parse_separator<'a>(before_name: &str, name: &str, after_name: &'a str) -> Option<(Separator, &'a str)> {
     let is_flag = name.starts_with('-');
-    let trimmed = text.trim_start_matches(' ');
-    let has_space = trimmed.len() < text.len();
+    let trimmed = after_name.trim_start_matches(' ');
+    let has_space = trimmed.len() < after_name.len();
 
-    if let Some(rest) = text.strip_prefix('>') {
-        return before.ends_with('<').then_some((Separator::Element, rest));
+    if let Some(rest) = after_name.strip_prefix('>') {
+        return before_name.ends_with('<').then_some((Separator::Element, rest));
     }
-    if let Some(value) = strip_value_field(text.trim_start_matches([',', ' ', ':', '{'])) {
+    if let Some(value) = strip_value_field(after_name.trim_start_matches([',', ' ', ':', '{'])) {
         return Some((Separator::Assignment, value));
     }
-    if let Some(rest) = text.strip_prefix(',').map(str::trim_start) {
+    if let Some(rest) = after_name.strip_prefix(',').map(str::trim_start) {
         // `["--password", "x"]` or `('password', 'x')`
-        let is_in_list = is_flag || before.trim_end_matches(['"', '\'', '\\']).ends_with('(');
+        let is_in_list = is_flag || before_name.trim_end_matches(['"', '\'', '\\']).ends_with('(');
         let is_quoted_item = is_in_list && rest.starts_with(['"', '\'', '\\']);
         return is_quoted_item.then_some((Separator::Flag, rest));
     }
     if let Some(rest) = ["] =>", "=>", "->", ":=", "=", "%3D"].iter().find_map(|sign| trimmed.strip_prefix(sign)) {
         // `token= user=x` has an empty value.
-        let rest = if has_space || text.starts_with(']') { rest.trim_start() } else { rest };
+        let rest = if has_space || after_name.starts_with(']') { rest.trim_start() } else { rest };
         return if rest.starts_with('=') { None } else { Some((Separator::Assignment, rest)) };
     }
     if let Some(rest) = trimmed.strip_prefix(':') {
-        let form = if rest.starts_with(' ') { Separator::Label } else { Separator::Colon };
-        return if rest.starts_with([':', '/']) { None } else { Some((form, rest.trim_start())) };
+        let separator = if rest.starts_with(' ') { Separator::Label } else { Separator::Colon };
+        return if rest.starts_with([':', '/']) { None } else { Some((separator, rest.trim_start())) };
     }
 
     if !has_space || trimmed.starts_with('-') {
@@ -144,23 +145,26 @@ pub(super) fn strip_value_field(text: &str) -> Option<&str> {
 }
 
 /// The text within the quotation that starts `text`, or all the rest if it is never closed. The quotation marks are
-/// escaped if the pair is itself within a quotation.
+/// escaped with backslashes if the pair is itself within a quotation.
 fn quoted_value(text: &str) -> Option<&str> {
     let text = text.strip_prefix('[').unwrap_or(text);
-    let opened = text.trim_start_matches('\\');
-    let depth = text.len() - opened.len();
-    let quote = opened.chars().next().filter(|c| QUOTES.contains(c))?;
+    let from_quote = text.trim_start_matches('\\');
+    let opening_backslashes = text.len() - from_quote.len();
+    let quote = from_quote.chars().next().filter(|c| QUOTES.contains(c))?;
 
     // In `msg="no token=" user=x`, the mark closes a quotation.
-    let body = &opened[1..];
+    let body = &from_quote[1..];
     if body.starts_with(' ') {
         return None;
     }
 
     let end = body.match_indices(quote).find_map(|(at, _)| {
         let backslashes = at - body[..at].trim_end_matches('\\').len();
-        let is_closing = backslashes < depth || backslashes % (2 * depth + 2) == depth;
-        is_closing.then(|| at - backslashes.min(depth))
+        // The closing mark is escaped like the opening one, but may follow escaped backslashes, which take
+        // `2 * opening_backslashes + 2` each. A mark that is escaped less ends an outer quotation.
+        let is_closing =
+            backslashes < opening_backslashes || backslashes % (2 * opening_backslashes + 2) == opening_backslashes;
+        is_closing.then(|| at - backslashes.min(opening_backslashes))
     });
     Some(&body[..end.unwrap_or(body.len())])
 }
@@ -175,46 +179,47 @@ fn wrapped_value(text: &str) -> Option<&str> {
     let is_field = |field: &str| field.strip_suffix(": ").is_some_and(|name| !name.contains(' '));
     let is_structure = wrapper.starts_with(char::is_uppercase)
         && wrapper.split_once(" { ").is_some_and(|(kind, field)| !kind.contains(' ') && is_field(field));
-    let is_open = is_call || is_structure;
+    let is_container = is_call || is_structure;
     let is_error = wrapper.contains("Err") || wrapper.contains("NotFound");
-    let holds_value = (is_open && !is_error) || matches!(wrapper, "b" | "u" | "r");
+    let holds_value = (is_container && !is_error) || matches!(wrapper, "b" | "u" | "r");
     if !holds_value {
         return None;
     }
 
     let first = quoted_value(rest)?;
 
+    // A quoted text before a colon is a key, not a value.
     let after = text[range_in(text, first).end..].trim_start_matches(['"', '\'', '\\']);
     if after.starts_with(':') {
         return None;
     }
     let second = match after.strip_prefix(',') {
-        Some(rest) if is_open => quoted_value(rest.trim_start()),
+        Some(rest) if is_container => quoted_value(rest.trim_start()),
         _ => None,
     };
     Some(&text[range_in(text, first).start..range_in(text, second.unwrap_or(first)).end])
 }
 
 /// The unquoted value at the start of `text`. `None` if a structure or a placeholder starts there.
-fn bare_value(text: &str, form: Separator) -> Option<&str> {
-    if form == Separator::Element {
+fn bare_value(text: &str, separator: Separator) -> Option<&str> {
+    if separator == Separator::Element {
         let value = prefix_while(text, |c| c != '<');
         return text[value.len()..].starts_with("</").then_some(value);
     }
 
     // Go prints a header as `Name:[value]`. Any other bracket starts a structure or a placeholder.
     let text = match text.strip_prefix('[') {
-        Some(inner) if form == Separator::Colon && !text.starts_with(super::MASK) => inner,
+        Some(inner) if separator == Separator::Colon && !text.starts_with(super::MASK) => inner,
         _ => text,
     };
-    let is_structure = form != Separator::Assignment && text.starts_with(['{', '(', '|', '>', '&']);
+    let is_structure = separator != Separator::Assignment && text.starts_with(['{', '(', '|', '>', '&']);
     if is_structure || text.starts_with(['[', '<']) || text.starts_with("map[") {
         return None;
     }
 
     // A password can contain punctuation, so punctuation ends a value only before a space or another pair.
     let ends_value = |(at, c): &(usize, char)| match c {
-        ',' | ';' | '&' => form == Separator::Colon || starts_next_field(&text[at + 1..]),
+        ',' | ';' | '&' => separator == Separator::Colon || starts_next_field(&text[at + 1..]),
         '\'' | '"' | '`' => text[..*at].ends_with('(') || !text[at + 1..].starts_with(char::is_alphanumeric),
         '\\' => !text[at + 1..].starts_with(|c: char| c.is_alphanumeric() && !"nrtu".contains(c)),
         _ => c.is_whitespace(),
@@ -244,59 +249,78 @@ fn starts_next_field(text: &str) -> bool {
 }
 
 impl NamedValue<'_> {
-    /// Whether the value is a secret, given the `kind` of its name and the text around the pair.
-    fn is_secret(&self, kind: SecretName) -> bool {
+    /// Whether the value is a secret, given how surely its name suggests one, the separator and the text around the
+    /// pair.
+    fn is_secret(&self, name_kind: SecretName) -> bool {
         let is_in_path = self.before.ends_with(['/', '@']);
-        match self.form {
+        match self.separator {
             Separator::Colon | Separator::Label if is_in_path => false,
             Separator::Flag if self.is_name_quoted && !self.is_value_quoted => false,
-            Separator::Colon if !self.is_value_quoted => kind.ends_in_secret && kind.is_sure,
-            Separator::Label if !self.is_value_quoted => self.is_labelled_secret(kind),
+            Separator::Colon if !self.is_value_quoted => name_kind.ends_in_secret && name_kind.is_unambiguous,
+            Separator::Label if !self.is_value_quoted => self.is_labelled_secret(name_kind),
             // In a chain of errors, as in `cannot refresh: oauth2: "invalid_grant"`, the name is a package's.
-            Separator::Label if !kind.is_sure && self.before.ends_with(": ") => self.looks_generated(),
-            // Kubernetes logs a Secret as `secret="NAMESPACE/NAME"`.
-            _ if self.name == "secret" && self.value.contains('/') => !shapes::is_object_name(self.value),
-            _ if kind.is_sure || self.before.ends_with(['?', '&']) => true,
-            // Kubernetes and etcd log the names of objects as `key`.
-            _ if self.name.eq_ignore_ascii_case("key") => self.looks_generated(),
-            _ => !self.is_small_number() && !shapes::is_object_name(self.value),
+            Separator::Label if !name_kind.is_unambiguous && self.before.ends_with(": ") => self.looks_generated(),
+            _ => self.is_assigned_secret(name_kind),
         }
     }
 
-    /// Whether an unquoted value after `name: ` is a secret, as in `token: VALUE`. It is not in
-    /// `cannot read the token: permission denied`.
-    fn is_labelled_secret(&self, kind: SecretName) -> bool {
-        if !kind.ends_in_secret {
+    /// Whether a value that clearly belongs to the name is a secret. After an ambiguous name, except in a URL's query,
+    /// a small number or the name of an object is not.
+    fn is_assigned_secret(&self, name_kind: SecretName) -> bool {
+        // Kubernetes logs a Secret as `secret="NAMESPACE/NAME"`.
+        if self.name == "secret" && self.value.contains('/') {
+            return !shapes::is_qualified_name(self.value);
+        }
+
+        let is_query_parameter = self.before.ends_with(['?', '&']);
+        if name_kind.is_unambiguous || is_query_parameter {
+            return true;
+        }
+        // Kubernetes and etcd log the names of objects as `key`.
+        if self.name.eq_ignore_ascii_case("key") {
+            return self.looks_generated();
+        }
+        !self.is_small_number() && !shapes::is_qualified_name(self.value)
+    }
+
+    /// Whether an unquoted value after `name: ` is a secret, as in `token: VALUE`. It is not in `cannot read the token:
+    /// permission denied`.
+    ///
+    /// A pair that fills its line is a setting. Within a sentence, a plain word counts only after a password's name or
+    /// a setting's compound name, and a small number only after a password's name.
+    fn is_labelled_secret(&self, name_kind: SecretName) -> bool {
+        if !name_kind.ends_in_secret {
             return false;
         }
         if self.is_yaml_password() || (self.starts_line() && self.after.trim().is_empty()) {
-            return kind.is_sure || !(self.is_small_number() || shapes::is_object_name(self.value));
+            return name_kind.is_unambiguous || !(self.is_small_number() || shapes::is_qualified_name(self.value));
         }
-        if !kind.is_sure {
+        if !name_kind.is_unambiguous {
             return self.looks_generated();
         }
 
         let value = self.value.trim_end_matches('.');
-        let is_last = self.after.chars().next().is_none_or(|c| c != ' ');
+        let ends_phrase = self.after.chars().next().is_none_or(|c| c != ' ');
         let is_word = value.len() < 20 && value.chars().all(|c| c.is_alphabetic() || "'-_.".contains(c));
         let is_prose = is_word && !value.chars().skip(1).any(char::is_uppercase);
-        let is_place = value.contains("://") || (value.contains('/') && shapes::is_object_name(value));
+        let is_url_or_object = value.contains("://") || (value.contains('/') && shapes::is_qualified_name(value));
 
-        if value.ends_with(':') || is_place || (shapes::is_variable_name(value) && value.contains('_')) {
+        if value.ends_with(':') || is_url_or_object || (shapes::is_variable_name(value) && value.contains('_')) {
             false
         } else if self.is_small_number() {
-            is_last && self.has_password_name()
+            ends_phrase && self.has_password_name()
         } else if is_word && self.has_password_name() {
-            is_last || !is_prose || !(shapes::starts_error_message(value) || self.ends_failed_action())
+            ends_phrase || !is_prose || !(shapes::starts_error_message(value) || self.ends_failed_action())
         } else if is_word {
-            let is_setting = kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
-            is_setting && (is_last || !is_prose)
+            let is_setting = name_kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
+            is_setting && (ends_phrase || !is_prose)
         } else {
             true
         }
     }
 
-    /// Whether the name ends a clause like `failed to verify password`, which the failure's cause follows.
+    /// Whether the name ends a clause like `failed to verify password`, so that the failure's cause follows it. After
+    /// `with`, as in `failed to log in with password`, the value follows instead.
     fn ends_failed_action(&self) -> bool {
         let mut words: Vec<_> = self.before.rsplit(' ').take(6).collect();
         words.reverse();
@@ -344,7 +368,7 @@ impl NamedValue<'_> {
 
     /// Whether the line is `password: some words`. In YAML, a value with spaces needs no quotation marks.
     fn is_yaml_password(&self) -> bool {
-        let is_unquoted = self.form == Separator::Label && !self.is_value_quoted && !self.is_name_quoted;
+        let is_unquoted = self.separator == Separator::Label && !self.is_value_quoted && !self.is_name_quoted;
         let is_phrase = || self.after.starts_with(' ') && !self.value.ends_with(':') && !self.after.contains(": ");
         is_unquoted && self.has_password_name() && self.starts_line() && is_phrase()
     }
@@ -367,6 +391,6 @@ impl NamedValue<'_> {
     }
 
     fn looks_generated(&self) -> bool {
-        shapes::looks_generated(self.value) && !shapes::is_object_name(self.value)
+        shapes::looks_generated(self.value) && !shapes::is_qualified_name(self.value)
     }
 }

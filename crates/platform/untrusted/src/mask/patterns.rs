@@ -105,7 +105,8 @@ static COMPILED: [OnceLock<Regex>; PATTERNS.len()] = [const { OnceLock::new() };
 static COMPILED_COMMANDS: [OnceLock<Regex>; COMMAND_PATTERNS.len()] =
     [const { OnceLock::new() }; COMMAND_PATTERNS.len()];
 
-/// Finds the secrets that a pattern matches, as slices of `line`.
+/// Finds the secrets that a pattern matches, as slices of `line`. The patterns for command lines also see a list of
+/// arguments, such as `['sshpass', '-p', 'x']`, as one command.
 pub(super) fn find(line: &str) -> Vec<&str> {
     let mut found = match_patterns(PATTERNS, &COMPILED, line);
 

@@ -11,14 +11,18 @@ use super::{prefix_while, range_in};
 
 /// The fewest characters of a random word.
 const MIN_LENGTH: usize = 12;
-/// The least [`oddness`] of a random word.
-const MIN_ODDNESS: isize = 8;
+/// The least [`randomness_score`] of a random word.
+const MIN_RANDOMNESS: isize = 8;
 /// The punctuation of base64 and of most tokens.
 const TOKEN_MARKS: &str = "+/-_.~";
 /// The punctuation that tells a generated password from a list, an address or a formula.
 const PASSWORD_MARKS: [char; 9] = ['!', '#', '$', '%', '^', '&', '*', '?', '@'];
 /// The most punctuation in a row within a password. A regular expression has more.
 const MAX_MARKS: usize = 4;
+/// The fewest letters of an ordinary word that cannot be part of a token.
+const MIN_WORD_ENDING_TOKEN: usize = 3;
+/// The fewest letters of an ordinary word that cannot be part of a password.
+const MIN_WORD_ENDING_PASSWORD: usize = 4;
 
 /// For each letter from `a` to `z`, the letters that often follow it: the 270 commonest pairs in this project's words.
 #[rustfmt::skip]
@@ -34,46 +38,50 @@ struct AlphanumericRun<'a> {
     text: &'a str,
     /// The text since the previous run.
     gap: &'a str,
-    place: RunContext,
+    context: RunContext,
 }
 
-/// Finds the long numbers, tokens and passwords that look random, as slices of `line`. `marked` are the secrets that
-/// were already found by their form.
-pub(super) fn find<'a>(line: &'a str, marked: &[&str]) -> Vec<&'a str> {
+/// Finds the long numbers, tokens and passwords that look random, as slices of `line`. `known_secrets` are the secrets
+/// that were already found by their form.
+pub(super) fn find<'a>(line: &'a str, known_secrets: &[&str]) -> Vec<&'a str> {
     let runs = split_into_runs(line);
     let mut found = Vec::new();
 
     let is_etcd_line = identifiers::may_be_etcd_line(line);
-    let mut labelled = None;
+    let mut last_labelled = None;
     for run in runs.iter().filter(|run| identifiers::is_long_number(run.text)) {
-        let shares_label = labelled.is_some_and(|first| identifiers::are_compared(line, first, run.text));
-        if shares_label || identifiers::is_labelled(line, run.text, run.place) {
-            labelled = Some(run.text);
-        } else if !identifiers::is_harmless_number(line, run.text, run.place, is_etcd_line) {
+        let inherits_label = last_labelled.is_some_and(|first| identifiers::shares_label(line, first, run.text));
+        if inherits_label || identifiers::is_labelled_as_id(line, run.text, run.context) {
+            last_labelled = Some(run.text);
+        } else if !identifiers::is_harmless_number(line, run.text, run.context, is_etcd_line) {
             found.push(run.text);
         }
     }
 
-    for stretch in stretches(&runs, 3, joins_token).filter(|stretch| is_token(stretch)) {
+    for stretch in candidate_stretches(&runs, MIN_WORD_ENDING_TOKEN, joins_token).filter(|stretch| is_token(stretch)) {
         let token = stretch_text(line, stretch, |c| "+=_".contains(c));
-        let is_name = !has_both_cases(token) && identifiers::is_in_name(line, token, stretch[0].place);
-        if !is_name && !identifiers::is_labelled(line, token, stretch[0].place) {
+        let is_name = !has_both_cases(token) && identifiers::is_in_path_or_name(line, token, stretch[0].context);
+        if !is_name && !identifiers::is_labelled_as_id(line, token, stretch[0].context) {
             found.push(token);
         }
     }
 
     // A secret's form says where it ends, so the `@host:port` after it must not be taken for part of a password.
-    let mut is_marked = vec![false; line.len()];
-    marked.iter().for_each(|secret| is_marked[range_in(line, secret)].fill(true));
-    let unmarked = runs.split(|run| is_marked[range_in(line, run.text).start]);
-    let passwords = unmarked.flat_map(|runs| stretches(runs, 4, joins_password)).filter(|stretch| is_password(stretch));
+    let mut is_known_byte = vec![false; line.len()];
+    known_secrets.iter().for_each(|secret| is_known_byte[range_in(line, secret)].fill(true));
+    let unknown_runs = runs.split(|run| is_known_byte[range_in(line, run.text).start]);
+    let passwords = unknown_runs
+        .flat_map(|runs| candidate_stretches(runs, MIN_WORD_ENDING_PASSWORD, joins_password))
+        .filter(|stretch| is_password(stretch));
     found.extend(passwords.map(|stretch| stretch_text(line, stretch, |c| PASSWORD_MARKS.contains(&c))));
     found
 }
 
+/// Splits `line` into its runs of letters and digits, each with the text before it and its context, such as a URL's
+/// path. A UUID is one run, and an escape such as `\n` or `%20` belongs to no run.
 fn split_into_runs(line: &str) -> Vec<AlphanumericRun<'_>> {
     let mut runs: Vec<AlphanumericRun<'_>> = Vec::new();
-    let mut end = 0;
+    let mut previous_end = 0;
     let mut at = 0;
     while let Some(offset) = line[at..].find(|c: char| c.is_ascii_alphanumeric()) {
         let (before, rest) = line.split_at(at + offset);
@@ -83,19 +91,20 @@ fn split_into_runs(line: &str) -> Vec<AlphanumericRun<'_>> {
         at = range.end;
 
         if !text.is_empty() {
-            let gap = &line[end..range.start];
-            let place = match runs.last() {
-                Some(previous) => previous.place.next(previous.text, gap, text),
-                None => RunContext::Text.next("", gap, text),
+            let gap = &line[previous_end..range.start];
+            let context = match runs.last() {
+                Some(previous) => previous.context.for_next_run(previous.text, gap, text),
+                None => RunContext::Text.for_next_run("", gap, text),
             };
-            runs.push(AlphanumericRun { text, gap, place });
-            end = range.end;
+            runs.push(AlphanumericRun { text, gap, context });
+            previous_end = range.end;
         }
     }
     runs
 }
 
-/// In `\nWORD`, `\x2dWORD`, `%20WORD` and `-pWORD`, how many bytes of `rest` are not part of the word.
+/// How many bytes at the start of `rest` belong to an escape or an option that began in `before`, and so are not part
+/// of the word: as in `\nWORD`, `\x2dWORD`, `%20WORD` and `-pWORD`.
 fn escape_length(before: &str, rest: &str) -> usize {
     let has_digits = |range| rest.get(range).is_some_and(|code: &str| code.chars().all(|c| c.is_ascii_hexdigit()));
     match (before.chars().next_back(), rest.as_bytes()[0]) {
@@ -108,23 +117,24 @@ fn escape_length(before: &str, rest: &str) -> usize {
     }
 }
 
-/// The sequences of joined runs that lie between long numbers and ordinary words of at least `min_word` letters.
-fn stretches<'a>(
+/// Groups `runs` into the stretches that could each be one secret. A long number, or an ordinary word of at least
+/// `min_word_len` letters, ends a stretch and is left out. `joins_previous` says whether a run continues the stretch.
+fn candidate_stretches<'a>(
     runs: &'a [AlphanumericRun<'a>],
-    min_word: usize,
-    joins: fn(&AlphanumericRun<'_>) -> bool,
+    min_word_len: usize,
+    joins_previous: fn(&AlphanumericRun<'_>) -> bool,
 ) -> impl Iterator<Item = &'a [AlphanumericRun<'a>]> {
     let is_word = move |text: &str| {
-        let max_oddness = if text.len() < 6 { -2 } else { -4 };
-        text.len() >= min_word && (oddness(text) <= max_oddness || identifiers::is_id_label(text))
+        let max_score = if text.len() < 6 { -2 } else { -4 };
+        text.len() >= min_word_len && (randomness_score(text) <= max_score || identifiers::is_id_label(text))
     };
-    let between = runs.split(move |run| identifiers::is_number(run.text) || is_word(run.text));
-    between.flat_map(move |runs| runs.chunk_by(move |_, next| joins(next)))
+    let between = runs.split(move |run| identifiers::is_numeric_id(run.text) || is_word(run.text));
+    between.flat_map(move |runs| runs.chunk_by(move |_, next| joins_previous(next)))
 }
 
 /// Whether the gap before `run` could be part of a token.
 fn joins_token(run: &AlphanumericRun<'_>) -> bool {
-    let separates_directories = run.gap == "/" && matches!(run.place, RunContext::File | RunContext::UrlPath);
+    let separates_directories = run.gap == "/" && matches!(run.context, RunContext::File | RunContext::UrlPath);
     let is_escaped = matches!(run.gap, "\\n" | "\\/" | "%2B" | "%2F");
     is_escaped || (!separates_directories && run.gap.chars().all(|c| TOKEN_MARKS.contains(c)))
 }
@@ -140,7 +150,7 @@ fn is_token(stretch: &[AlphanumericRun<'_>]) -> bool {
     let texts = || stretch.iter().map(|run| run.text);
     let has_long_run = texts().any(|text| text.len() >= MIN_LENGTH);
     let is_grouped = stretch.len() >= 4 && texts().all(|text| text.len() == stretch[0].text.len() && text.len() >= 4);
-    let is_base64 = texts().any(has_inner_capital) && stretch[0].place != RunContext::File;
+    let is_base64 = texts().any(has_inner_capital) && stretch[0].context != RunContext::File;
     (has_long_run || is_grouped || is_base64) && looks_random(stretch)
 }
 
@@ -170,36 +180,43 @@ fn is_module_version(runs: &[AlphanumericRun<'_>]) -> bool {
         && [minor.text, patch.text].into_iter().all(is_digits)
 }
 
+/// Whether `stretch` is long enough, and unlike words enough, to be a generated secret.
 fn looks_random(stretch: &[AlphanumericRun<'_>]) -> bool {
     let length = stretch.iter().map(|run| run.gap.len() + run.text.len()).sum::<usize>() - stretch[0].gap.len();
-    length >= MIN_LENGTH && stretch.iter().map(|run| oddness(run.text)).sum::<isize>() >= MIN_ODDNESS
+    length >= MIN_LENGTH && stretch.iter().map(|run| randomness_score(run.text)).sum::<isize>() >= MIN_RANDOMNESS
 }
 
-/// How unlike a word or an identifier a run is. Each pair of neighbouring characters raises or lowers the score.
-fn oddness(run: &str) -> isize {
-    let is_mixed = has_inner_capital(run);
-    let mut oddness = 0;
-    let mut syllable = 0;
+/// How unlike a word or an identifier a run is. A change between letter and digit or from lower to upper case, and a
+/// rare pair of letters, raise the score. A common pair of letters lowers it.
+fn randomness_score(run: &str) -> isize {
+    let is_mixed_case = has_inner_capital(run);
+    let mut score = 0;
+    let mut common_pairs_in_a_row = 0;
     for (first, second) in run.bytes().zip(run.bytes().skip(1)) {
-        let is_seam = first.is_ascii_digit() != second.is_ascii_digit()
+        let changes_class = first.is_ascii_digit() != second.is_ascii_digit()
             || (first.is_ascii_lowercase() && second.is_ascii_uppercase());
-        if !is_seam && (first == second || first.is_ascii_digit()) {
+        if !changes_class && (first == second || first.is_ascii_digit()) {
             continue;
         }
 
-        let is_common = !is_seam && often_follows(first, second);
-        syllable = if is_common && second.is_ascii_lowercase() { syllable + 1 } else { 0 };
-        oddness += match syllable {
-            _ if is_seam => 2,
-            _ if !is_common => 3,
-            _ if !is_mixed => -1,
+        let is_common = !changes_class && often_follows(first, second);
+        common_pairs_in_a_row = if is_common && second.is_ascii_lowercase() { common_pairs_in_a_row + 1 } else { 0 };
+        score += if changes_class {
+            2
+        } else if !is_common {
+            3
+        } else if !is_mixed_case {
+            -1
+        } else {
             // Common pairs occur by chance too, but in random text of both cases seldom several in a row.
-            0 | 1 => 0,
-            2 => -2,
-            _ => -4,
+            match common_pairs_in_a_row {
+                0 | 1 => 0,
+                2 => -2,
+                _ => -4,
+            }
         };
     }
-    oddness
+    score
 }
 
 /// Whether the letter `second` often follows the letter `first` in ordinary words.
@@ -216,11 +233,12 @@ fn has_inner_capital(run: &str) -> bool {
     run.contains(char::is_lowercase) && run[1..].contains(char::is_uppercase)
 }
 
-/// The text of `stretch`, with the `marks` at its end, such as base64's padding.
-fn stretch_text<'a>(line: &'a str, stretch: &[AlphanumericRun<'_>], marks: impl Fn(char) -> bool) -> &'a str {
+/// The text of `stretch` in `line`, with the trailing characters that satisfy `is_suffix`, such as base64's padding.
+/// They are left out if another word follows them directly.
+fn stretch_text<'a>(line: &'a str, stretch: &[AlphanumericRun<'_>], is_suffix: impl Fn(char) -> bool) -> &'a str {
     let start = range_in(line, stretch[0].text).start;
     let end = range_in(line, stretch[stretch.len() - 1].text).end;
-    let end_with_marks = end + prefix_while(&line[end..], marks).len();
+    let end_with_marks = end + prefix_while(&line[end..], is_suffix).len();
 
     let word_follows = line[end_with_marks..].starts_with(char::is_alphanumeric);
     if word_follows { &line[start..end] } else { &line[start..end_with_marks] }

@@ -51,21 +51,22 @@ fn is_path(value: &str) -> bool {
     let first = rest.split('/').next().unwrap_or_default();
     let is_directory = rest.contains('/');
     let looks_random = has_letters_and_digits(first) && (!is_directory || first.len() > MAX_NUMBERED_DIRECTORY);
-    first.chars().all(is_object_character)
+    first.chars().all(is_object_name_character)
         && !(value.starts_with('/') && looks_random)
         && !value.contains(['+', '=', ' '])
 }
 
 /// Whether `value` is like `kube-system/coredns` or `node.kubernetes.io`.
-pub(super) fn is_object_name(value: &str) -> bool {
+pub(super) fn is_qualified_name(value: &str) -> bool {
     let is_qualified = value.contains('/') || (value.contains('.') && !has_random_run(value));
-    is_qualified && value.chars().all(|c| is_object_character(c) || c == '/')
+    is_qualified && value.chars().all(|c| is_object_name_character(c) || c == '/')
 }
 
-fn is_object_character(c: char) -> bool {
+fn is_object_name_character(c: char) -> bool {
     c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_' | '.')
 }
 
+/// Whether `value` is like an environment variable's name: a capital, then capitals, digits and underscores.
 pub(super) fn is_variable_name(value: &str) -> bool {
     value.starts_with(|c: char| c.is_ascii_uppercase())
         && value.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')

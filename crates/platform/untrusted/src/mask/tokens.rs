@@ -49,19 +49,19 @@ pub(super) fn find(line: &str) -> Vec<&str> {
         let (before, rest) = line.split_at(at + offset);
 
         // In `\nTOKEN` and `%20TOKEN`, the word starts after the escape.
-        let escape = match before.chars().next_back() {
+        let escape_len = match before.chars().next_back() {
             Some('\\') => 1,
             Some('%') => 2,
             _ => 0,
         };
         let mut token = leading_token(rest).or_else(|| leading_bootstrap_token(rest));
-        if token.is_none() && escape > 0 {
-            token = rest.get(escape..).and_then(leading_token);
+        if token.is_none() && escape_len > 0 {
+            token = rest.get(escape_len..).and_then(leading_token);
         }
         found.extend(token);
 
-        let passed = token.unwrap_or_else(|| prefix_while(rest, |c| c.is_ascii_alphanumeric()));
-        at = super::range_in(line, passed).end;
+        let skipped = token.unwrap_or_else(|| prefix_while(rest, |c| c.is_ascii_alphanumeric()));
+        at = super::range_in(line, skipped).end;
     }
     found
 }

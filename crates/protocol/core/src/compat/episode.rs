@@ -47,7 +47,7 @@ impl Subject {
     }
 
     pub fn came_to(&mut self, fruitless: NoRepairCause, now: Timestamp) {
-        self.accused = self.accused.map(|accused| accused.with_fruitless_quorum(fruitless, now));
+        self.accused = self.accused.map(|accused| accused.with_unrepaired_quorum(fruitless, now));
     }
 
     pub fn would_have_acted(&mut self, class: FaultClass) {

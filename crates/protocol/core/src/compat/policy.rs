@@ -72,7 +72,7 @@ impl From<SubjectPolicy> for current::SubjectPolicy {
             exit_zero: it.exit_zero,
             ladder: it.ladder.into_iter().map(Into::into).collect(),
             budget: it.budget,
-            written: current::WrittenKeys::ALL,
+            written_keys: current::WrittenKeys::ALL,
         }
     }
 }

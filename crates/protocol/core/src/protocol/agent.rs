@@ -241,7 +241,7 @@ pub struct Agent<C: StatementCodec> {
     /// The warden's public key, from the roster. `None` if the key is invalid, which roster validation rules out. With
     /// `None`, every statement from the warden is rejected.
     warden_key: Option<VerifyingKey>,
-    link: WardenLinkState,
+    warden_link: WardenLinkState,
     session: Option<VerifiedSession>,
     /// Sequence number of the last statement that this process signed. It never decreases, even if the warden restarts.
     seq: u64,
@@ -251,16 +251,16 @@ pub struct Agent<C: StatementCodec> {
     episodes: BTreeMap<SubjectName, PublishedEpisode>,
     votes: BTreeMap<SubjectName, OwnVote>,
     /// The subjects that this agent is reading again for a challenge from the warden, each with the challenge's nonce.
-    observing: BTreeMap<SubjectName, Nonce>,
+    pending_challenges: BTreeMap<SubjectName, Nonce>,
     peers: BTreeMap<PersonaId, Peer>,
     health: SelfHealth,
     /// Why this agent cannot vote, if it cannot.
-    abstains: Option<&'static str>,
+    abstention_reason: Option<&'static str>,
     /// The position and chain hash of `last_receipt` in the warden's journal.
-    receipt: JournalHead,
+    last_receipt_head: JournalHead,
     last_receipt: Option<Envelope>,
     heartbeat_due: Timestamp,
-    pace: IdleSchedule,
+    idle_schedule: IdleSchedule,
     /// When [`Self::step`] last ran.
     stepped_at: Timestamp,
     /// When [`Self::step`] should run next. Used to measure how late this agent is.
@@ -295,21 +295,21 @@ impl<C: StatementCodec> Agent<C> {
 
         let mut agent = Self {
             warden_key: VerifyingKey::new(config.roster.statement().warden).ok(),
-            link: WardenLinkState::Down,
+            warden_link: WardenLinkState::Down,
             session: None,
             seq: 0,
             own_statements: VecDeque::new(),
             observations,
             episodes: BTreeMap::new(),
             votes: BTreeMap::new(),
-            observing: BTreeMap::new(),
+            pending_challenges: BTreeMap::new(),
             peers,
             health: SelfHealth::default(),
-            abstains: None,
-            receipt: JournalHead::default(),
+            abstention_reason: None,
+            last_receipt_head: JournalHead::default(),
             last_receipt: None,
             heartbeat_due: Timestamp::ZERO,
-            pace: IdleSchedule::default(),
+            idle_schedule: IdleSchedule::default(),
             stepped_at: Timestamp::ZERO,
             step_due: None,
             config: Arc::new(config),
@@ -319,8 +319,8 @@ impl<C: StatementCodec> Agent<C> {
             // An invalid saved receipt is ignored.
             let _ = agent.accept_receipt(&receipt);
             // A persona that the receipt marks as broken may have recovered while this agent was not running.
-            for mark in agent.observations.values_mut().filter_map(|observation| observation.broken.as_mut()) {
-                mark.watched = false;
+            for mark in agent.observations.values_mut().filter_map(|observation| observation.broken_mark.as_mut()) {
+                mark.has_seen_every_tick = false;
             }
         }
         agent
@@ -340,7 +340,7 @@ impl<C: StatementCodec> Agent<C> {
         }
 
         self.compensate_own_lateness(now);
-        let is_routine = pace::is_routine(&input);
+        let is_routine = pace::is_routine_input(&input);
         self.handle_input(now, input, &mut out);
 
         let verdict_changed = self.update_verdicts(now, &mut out);
@@ -359,24 +359,25 @@ impl<C: StatementCodec> Agent<C> {
         out
     }
 
-    /// When [`AgentInput::Timer`] is due next.
+    /// When [`AgentInput::Timer`] is due next: the earliest of the next heartbeat, a hang timeout and a vote renewal.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let hang_deadlines =
             self.observations.values().filter_map(|observation| observation.hang_deadline(&self.health));
-        let renewals = self.votes.values().filter_map(|vote| vote.renew_at).filter(|_| self.link_is_open());
+        let renewals = self.votes.values().filter_map(|vote| vote.renew_at).filter(|_| self.is_warden_link_open());
         let upcoming = hang_deadlines.chain(renewals).filter(|at| *at > self.stepped_at);
         upcoming.chain([self.heartbeat_due]).min()
     }
 
+    /// Passes `input` to its handler. Verdicts and votes are updated afterwards, by [`Self::step`].
     fn handle_input(&mut self, now: Timestamp, input: AgentInput, out: &mut Vec<AgentEffect>) {
         let timing = self.config.policy.timing;
         match input {
             AgentInput::WardenConnected { nonce } => self.request_session(nonce, out),
-            AgentInput::WardenLost => self.link = WardenLinkState::Down,
+            AgentInput::WardenLost => self.warden_link = WardenLinkState::Down,
             AgentInput::SessionOpened(envelope) => self.accept_session(now, &envelope, out),
             AgentInput::FromWarden(envelope) => self.handle_warden_message(&envelope, out),
             AgentInput::FromPeer { from, envelope } => self.handle_peer_message(now, &from, &envelope, out),
-            AgentInput::ProofFromPeer(proof) => self.handle_proof(&proof, None, out),
+            AgentInput::ProofFromPeer(proof) => self.handle_equivocation_proof(&proof, None, out),
             AgentInput::PeerConnected(persona) => self.greet_peer(&persona, out),
             // A lost connection needs no handling here, because the hang detector notices the missing heartbeats.
             AgentInput::PeerLost(_) => {}
@@ -471,23 +472,23 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Recomputes why this agent cannot vote, and emits an event if there is a new reason.
     fn update_abstention(&mut self, out: &mut Vec<AgentEffect>) {
-        let reason = if !self.link_is_open() {
+        let reason = if !self.is_warden_link_open() {
             Some("no_session")
         } else if self.health.is_unwell() {
             Some("self_unwell")
         } else {
             self.episodes.values().find_map(|published| published.mismatch)
         };
-        if reason != self.abstains {
-            self.abstains = reason;
+        if reason != self.abstention_reason {
+            self.abstention_reason = reason;
             if let Some(reason) = reason {
                 out.push(AgentEffect::Event(AgentEvent::Abstains { reason }));
             }
         }
     }
 
-    fn link_is_open(&self) -> bool {
-        self.link == WardenLinkState::Open
+    fn is_warden_link_open(&self) -> bool {
+        self.warden_link == WardenLinkState::Open
     }
 
     /// The header for the next statement, with a new sequence number. `None` without a session.
@@ -509,7 +510,8 @@ impl<C: StatementCodec> Agent<C> {
         })
     }
 
-    /// Signs and stores a statement. Its header must come from the latest call of [`Self::next_header`].
+    /// Signs a statement, and keeps a copy for peers that ask for it. The statement's header must come from the latest
+    /// call of [`Self::next_header`].
     fn seal_and_store<T: Statement>(&mut self, statement: &T) -> Envelope
     where
         C: Codec<T>,
@@ -526,7 +528,7 @@ impl<C: StatementCodec> Agent<C> {
     fn send_heartbeat(&mut self, now: Timestamp, verdict_changed: bool, out: &mut Vec<AgentEffect>) {
         // Align the next heartbeat with those of the node's other agents, at most one interval from now.
         self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
-        let Some(recipients) = self.choose_recipients(now, verdict_changed) else { return };
+        let Some(recipients) = self.choose_heartbeat_recipients(now, verdict_changed) else { return };
         let to_peers = recipients == Recipients::WardenAndPeers;
 
         let Some(header) = self.next_header(now) else { return };
@@ -534,12 +536,12 @@ impl<C: StatementCodec> Agent<C> {
             header,
             attestations: self.observations.values().map(|observation| observation.attestation().clone()).collect(),
             health: self.health.score(),
-            heads: if to_peers { self.take_heads() } else { Vec::new() },
-            receipt: self.receipt,
+            heads: if to_peers { self.take_heads_for_heartbeat() } else { Vec::new() },
+            receipt: self.last_receipt_head,
         };
 
         let envelope = self.seal_and_store(&heartbeat);
-        if self.link_is_open() {
+        if self.is_warden_link_open() {
             out.push(AgentEffect::ToWarden(envelope.clone()));
         }
         if !to_peers {

@@ -147,7 +147,7 @@ impl CheckedCertificate {
 }
 
 /// The vendor of the persona whose wrapper or agent is `subject`; `None` for any other subject.
-pub fn vendor_of<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
+pub fn persona_subject_vendor<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
     let name = subject.as_str().strip_suffix("/agent").unwrap_or(subject.as_str());
     let persona = PersonaId::new(name).ok()?;
     roster.member(&persona).map(|member| &member.vendor)
@@ -177,7 +177,7 @@ impl ActionCertificate {
         if episode.roster != roster.digest() {
             return Err(CertificateError::OtherRoster { found: episode.roster, given: roster.digest() });
         }
-        let same = [
+        let field_checks = [
             (episode.cluster == receipt.cluster, "cluster"),
             (episode.node == receipt.node, "node"),
             (episode.boot == receipt.boot, "boot"),
@@ -187,7 +187,7 @@ impl ActionCertificate {
             (episode.rung == receipt.rung, "rung"),
             (episode.incarnation == receipt.before, "incarnation"),
         ];
-        check_fields(&same).map_err(CertificateError::EpisodeDiffers)?;
+        check_fields(&field_checks).map_err(CertificateError::EpisodeDiffers)?;
 
         let mut sessions = Vec::new();
         for (index, envelope) in self.sessions.iter().enumerate() {
@@ -197,22 +197,24 @@ impl ActionCertificate {
 
         let mut votes = Vec::new();
         for (index, envelope) in self.votes.iter().enumerate() {
-            let mut holders = sessions.iter().filter(|session| session.session_key == envelope.key).peekable();
-            let session = *holders.peek().ok_or(CertificateError::NoSession { index })?;
+            let mut sessions_with_key =
+                sessions.iter().filter(|session| session.session_key == envelope.key).peekable();
+            let session = *sessions_with_key.peek().ok_or(CertificateError::NoSession { index })?;
             let persona = session.persona.clone();
             let vote: Verified<Vote> = envelope
                 .open(session.key(), codec)
                 .map_err(|source| CertificateError::Vote { persona: persona.clone(), source })?;
             // An agent keeps its key when it renews its session, so one key can have several sessions. Use the session
             // that the vote names.
-            let session = holders.find(|held| held.incarnation == vote.header.incarnation).unwrap_or(session);
+            let session =
+                sessions_with_key.find(|other| other.incarnation == vote.header.incarnation).unwrap_or(session);
             votes.push(check_vote(&vote, session, &episode, receipt, roster)?);
         }
         check_quorum(votes, excluded_vendor(&receipt.subject, roster), receipt, roster)
     }
 }
 
-/// Checks that `votes` come from q vendors, none of which is the `excluded` one.
+/// Checks that `votes` come from a quorum of distinct vendors, none of which is the `excluded` one.
 fn check_quorum(
     votes: Vec<CheckedVote>,
     excluded: Option<&VendorId>,
@@ -244,8 +246,8 @@ fn check_vote(
 ) -> Result<CheckedVote, CertificateError> {
     let persona = session.persona.clone();
     let header = &vote.header;
-    let on_persona = vendor_of(&receipt.subject, roster).is_some();
-    let same = [
+    let on_persona = persona_subject_vendor(&receipt.subject, roster).is_some();
+    let field_checks = [
         (header.persona == persona, "persona"),
         (header.incarnation == session.incarnation, "session incarnation"),
         (header.session_key == session.session_key, "session_key"),
@@ -265,7 +267,7 @@ fn check_vote(
         (vote.class == receipt.class, "fault_class"),
         (vote.is_supported(), "attestation"),
     ];
-    check_fields(&same).map_err(|field| CertificateError::VoteDiffers { persona: persona.clone(), field })?;
+    check_fields(&field_checks).map_err(|field| CertificateError::VoteDiffers { persona: persona.clone(), field })?;
 
     let age = vote.attestation.observed_at.age_at(receipt.at);
     let Some(age) = age.filter(|age| *age <= MAX_AGE) else {
@@ -319,6 +321,7 @@ pub fn check_receipt(
         return Ok(CheckedReceipt { certificate: runbook::check_authority(&receipt, roster)?, receipt });
     }
 
+    // Exactly the receipts that authorise an action carry a certificate.
     let authorises = matches!(receipt.kind, ReceiptKind::Intent | ReceiptKind::WouldAct);
     let outcome_fits = match receipt.kind {
         ReceiptKind::Intent => receipt.outcome.is_none(),

@@ -66,16 +66,16 @@ impl SilenceExcuse {
 }
 
 impl CpuReading {
-    /// Why the process could not answer during the `time` between the samples `before` and `self`. Returns `None` if
+    /// Why the process could not answer during the `period` between the samples `before` and `self`. Returns `None` if
     /// the process had a chance to answer.
-    pub fn kept_since(self, before: Self, time: Duration) -> Option<SilenceExcuse> {
+    pub fn kept_since(self, before: Self, period: Duration) -> Option<SilenceExcuse> {
         let ran = self.ran.saturating_sub(before.ran);
         let waited = self.waited.saturating_sub(before.waited);
         match self.standing {
             SchedulerState::Traced => Some(SilenceExcuse::Traced),
             SchedulerState::Blocked => Some(SilenceExcuse::Blocked),
-            _ if waited >= time / 2 => Some(SilenceExcuse::Starved),
-            SchedulerState::Runnable if ran < time / 2 => Some(SilenceExcuse::Starved),
+            SchedulerState::Runnable | SchedulerState::Still if waited >= period / 2 => Some(SilenceExcuse::Starved),
+            SchedulerState::Runnable if ran < period / 2 => Some(SilenceExcuse::Starved),
             SchedulerState::Runnable | SchedulerState::Still => None,
         }
     }

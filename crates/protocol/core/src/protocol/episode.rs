@@ -307,13 +307,13 @@ pub struct AccusationRecord {
 
 impl AccusationRecord {
     /// Returns this record with one more quorum that voted to repair the subject, but led to no repair.
-    pub(crate) fn with_fruitless_quorum(self, fruitless: NoRepairCause, now: Timestamp) -> Self {
+    pub(crate) fn with_unrepaired_quorum(self, cause: NoRepairCause, now: Timestamp) -> Self {
         let in_a_row = match self.fruitless {
-            Some((last_cause, _, times)) if last_cause == fruitless => times.saturating_add(1),
+            Some((last_cause, _, times)) if last_cause == cause => times.saturating_add(1),
             _ => 1,
         };
-        let answered = self.answered || fruitless == NoRepairCause::Answer;
-        Self { fruitless: Some((fruitless, now, in_a_row)), answered, ..self }
+        let answered = self.answered || cause == NoRepairCause::Answer;
+        Self { fruitless: Some((cause, now, in_a_row)), answered, ..self }
     }
 }
 

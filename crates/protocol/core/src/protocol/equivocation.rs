@@ -80,7 +80,7 @@ pub enum WindowOutcome {
 
 /// Compression of stored payloads (see `packing`) starts once the history holds this many statements. With fewer, it
 /// saves too little memory.
-const PACK_FROM: usize = 32;
+const MIN_STATEMENTS_TO_PACK: usize = 32;
 
 /// An [`Envelope`] whose payload may be compressed to save memory.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ struct StoredEnvelope {
     domain: Domain,
     payload: PackedPayload,
     /// The payload's size before compression.
-    bytes: usize,
+    payload_bytes: usize,
     signature: [u8; 64],
     key: PublicKey,
     /// The unpacked envelope, cached on first use so that [`StatementWindow::get`] can return a reference to it.
@@ -102,7 +102,7 @@ impl StoredEnvelope {
         let Envelope { domain, signature, key, .. } = *envelope;
         let digest = envelope.digest();
         let bytes = envelope.payload.len();
-        Self { digest, domain, payload, bytes, signature, key, unpacked: OnceLock::new() }
+        Self { digest, domain, payload, payload_bytes: bytes, signature, key, unpacked: OnceLock::new() }
     }
 
     fn to_envelope(&self) -> Envelope {
@@ -116,16 +116,16 @@ pub struct StatementWindow {
     session: VerifiedSession,
     /// Identifies the agent's current process by the first session number seen from it. Later processes have higher
     /// numbers.
-    run: SessionIncarnation,
-    /// The last session of each earlier process of the agent, for as long as `kept` holds statements from that process.
-    ended: BTreeMap<SessionIncarnation, VerifiedSession>,
+    current_run: SessionIncarnation,
+    /// The last session of each earlier process of the agent, for as long as any of its statements is stored.
+    ended_runs: BTreeMap<SessionIncarnation, VerifiedSession>,
     /// The stored statements, keyed by agent process and sequence number.
-    kept: BTreeMap<(SessionIncarnation, u64), Arc<StoredEnvelope>>,
+    statements: BTreeMap<(SessionIncarnation, u64), Arc<StoredEnvelope>>,
     packer: PayloadPacker,
-    /// The total size of the payloads in `kept`, before compression.
-    bytes: usize,
-    /// The lower bound for keys in `kept`. Statements with a lower key have been dropped.
-    floor: (SessionIncarnation, u64),
+    /// The total size of the payloads in `statements`, before compression.
+    payload_bytes: usize,
+    /// The lower bound for keys in `statements`. Statements with a lower key have been dropped.
+    evicted_below: (SessionIncarnation, u64),
 }
 
 impl StatementWindow {
@@ -140,12 +140,12 @@ impl StatementWindow {
         let run = session.incarnation;
         Self {
             session,
-            run,
-            ended: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            current_run: run,
+            ended_runs: BTreeMap::new(),
+            statements: BTreeMap::new(),
             packer: PayloadPacker::default(),
-            bytes: 0,
-            floor: (run, 0),
+            payload_bytes: 0,
+            evicted_below: (run, 0),
         }
     }
 
@@ -162,13 +162,13 @@ impl StatementWindow {
     /// The processes of this agent that signed with `session_key`, newest first. A correct agent generates a new key at
     /// each start, so only a faulty agent yields more than one.
     fn runs_with_key(&self, session_key: &PublicKey) -> impl Iterator<Item = (SessionIncarnation, &VerifiedSession)> {
-        let ended = self.ended.iter().rev().map(|(run, session)| (*run, session));
-        let runs = std::iter::once((self.run, &self.session)).chain(ended);
+        let ended = self.ended_runs.iter().rev().map(|(run, session)| (*run, session));
+        let runs = std::iter::once((self.current_run, &self.session)).chain(ended);
         runs.filter(move |(_, session)| session.session_key == *session_key)
     }
 
-    fn find(&self, session_key: &PublicKey, seq: u64) -> Option<&Arc<StoredEnvelope>> {
-        self.runs_with_key(session_key).find_map(|(run, _)| self.kept.get(&(run, seq)))
+    fn find_statement(&self, session_key: &PublicKey, seq: u64) -> Option<&Arc<StoredEnvelope>> {
+        self.runs_with_key(session_key).find_map(|(run, _)| self.statements.get(&(run, seq)))
     }
 
     /// Switches to `session` if it is a newer session of the same persona, and returns true if so.
@@ -180,11 +180,11 @@ impl StatementWindow {
             return false;
         }
         if session.session_key != self.session.session_key {
-            self.ended.insert(self.run, self.session.clone());
+            self.ended_runs.insert(self.current_run, self.session.clone());
             // Forget earlier agent processes that have no stored statements, so that endless restarts cannot grow this
             // map.
-            self.ended.retain(|run, _| self.kept.range((*run, 0)..=(*run, u64::MAX)).next().is_some());
-            self.run = session.incarnation;
+            self.ended_runs.retain(|run, _| self.statements.range((*run, 0)..=(*run, u64::MAX)).next().is_some());
+            self.current_run = session.incarnation;
         }
         self.session = session;
         true
@@ -193,8 +193,8 @@ impl StatementWindow {
     /// Drops the statements signed with `session_key`, so that an equivocation that was already handled is not detected
     /// again.
     pub fn forget(&mut self, session_key: &PublicKey) {
-        self.kept.retain(|_, stored| stored.key != *session_key);
-        self.bytes = self.kept.values().map(|stored| stored.bytes).sum();
+        self.statements.retain(|_, stored| stored.key != *session_key);
+        self.payload_bytes = self.statements.values().map(|stored| stored.payload_bytes).sum();
     }
 
     /// Verifies a statement with the current session's key, and checks its header against that session. The header may
@@ -232,13 +232,13 @@ impl StatementWindow {
     ) -> Result<AgentStatement, WindowError> {
         let statement = AgentStatement::open(envelope, session.key(), codec)?;
         let header = statement.header();
-        let same = [
+        let field_checks = [
             (header.cluster == session.cluster, "cluster"),
             (header.node == session.node, "node"),
             (header.boot == session.boot, "boot"),
             (header.persona == session.persona, "persona"),
         ];
-        check_fields(&same).map_err(WindowError::Inconsistent)?;
+        check_fields(&field_checks).map_err(WindowError::Inconsistent)?;
         Ok(statement)
     }
 
@@ -246,26 +246,26 @@ impl StatementWindow {
     /// statement that is repeated, conflicting or too old is not stored.
     pub fn observe(&mut self, statement: &AgentStatement) -> WindowOutcome {
         let seq = statement.header().seq;
-        let place = (self.run, seq);
+        let place = (self.current_run, seq);
         let envelope = statement.envelope();
-        if self.find(&envelope.key, seq).is_some() {
+        if self.find_statement(&envelope.key, seq).is_some() {
             return match self.conflict(statement) {
                 Some(proof) => WindowOutcome::Conflict(Box::new(proof)),
                 None => WindowOutcome::Repeated,
             };
         }
-        if place < self.floor {
+        if place < self.evicted_below {
             return WindowOutcome::TooOld;
         }
 
-        let is_newest = self.kept.last_key_value().is_none_or(|(highest, _)| place > *highest);
-        self.bytes += envelope.payload.len();
-        let payload = if self.kept.len() < PACK_FROM {
+        let is_newest = self.statements.last_key_value().is_none_or(|(highest, _)| place > *highest);
+        self.payload_bytes += envelope.payload.len();
+        let payload = if self.statements.len() < MIN_STATEMENTS_TO_PACK {
             PackedPayload::uncompressed(&envelope.payload)
         } else {
             self.packer.pack(&envelope.payload)
         };
-        self.kept.insert(place, Arc::new(StoredEnvelope::new(envelope, payload)));
+        self.statements.insert(place, Arc::new(StoredEnvelope::new(envelope, payload)));
         self.evict_oldest();
 
         if is_newest { WindowOutcome::Newest } else { WindowOutcome::Late }
@@ -273,10 +273,12 @@ impl StatementWindow {
 
     /// Drops the oldest statements until the window is within its limits. Always keeps the newest statement.
     fn evict_oldest(&mut self) {
-        while self.kept.len() > 1 && (self.kept.len() > Self::CAPACITY || self.bytes > Self::MAX_BYTES) {
-            if let Some(((run, seq), stored)) = self.kept.pop_first() {
-                self.bytes -= stored.bytes;
-                self.floor = (run, seq.saturating_add(1));
+        while self.statements.len() > 1
+            && (self.statements.len() > Self::CAPACITY || self.payload_bytes > Self::MAX_BYTES)
+        {
+            if let Some(((run, seq), stored)) = self.statements.pop_first() {
+                self.payload_bytes -= stored.payload_bytes;
+                self.evicted_below = (run, seq.saturating_add(1));
             }
         }
     }
@@ -286,7 +288,7 @@ impl StatementWindow {
     pub fn conflict(&self, statement: &AgentStatement) -> Option<EquivocationProof> {
         let Header { session_key, seq, .. } = statement.header();
         let session = self.session_under(session_key)?;
-        let stored = self.find(session_key, *seq)?;
+        let stored = self.find_statement(session_key, *seq)?;
         if stored.digest == statement.envelope().digest() {
             return None;
         }
@@ -300,49 +302,49 @@ impl StatementWindow {
 
     /// The author, sequence number and digest of the newest statement.
     pub fn head(&self) -> Option<Head> {
-        let (session_key, seq) = self.newest_place()?;
+        let (session_key, seq) = self.newest_key_and_seq()?;
         self.head_at(&session_key, seq)
     }
 
     /// The session key and sequence number of the newest statement.
-    pub(super) fn newest_place(&self) -> Option<(PublicKey, u64)> {
-        self.kept.last_key_value().map(|((_, seq), stored)| (stored.key, *seq))
+    pub(super) fn newest_key_and_seq(&self) -> Option<(PublicKey, u64)> {
+        self.statements.last_key_value().map(|((_, seq), stored)| (stored.key, *seq))
     }
 
     /// The author, sequence number and digest of a stored statement.
     pub fn head_at(&self, session_key: &PublicKey, seq: u64) -> Option<Head> {
-        let digest = self.find(session_key, seq)?.digest;
+        let digest = self.find_statement(session_key, seq)?.digest;
         Some(Head { persona: self.session.persona.clone(), session_key: *session_key, seq, digest })
     }
 
     /// The session key and sequence number of every stored statement, oldest first.
     pub fn places(&self) -> impl Iterator<Item = (PublicKey, u64)> {
-        self.kept.iter().map(|((_, seq), stored)| (stored.key, *seq))
+        self.statements.iter().map(|((_, seq), stored)| (stored.key, *seq))
     }
 
     /// Returns a stored statement, or `None` if the window does not hold it. Statements are stored in compact form, so
     /// the first call rebuilds the envelope and caches it until the statement is evicted.
     pub fn get(&self, session_key: &PublicKey, seq: u64) -> Option<&Envelope> {
-        let stored = self.find(session_key, seq)?;
+        let stored = self.find_statement(session_key, seq)?;
         let envelope: &Envelope = stored.unpacked.get_or_init(|| Box::new(stored.to_envelope())).as_ref();
         Some(envelope)
     }
 
     /// Like [`Self::get`], but does not cache the rebuilt envelope, so memory use does not grow.
     pub(super) fn copy_envelope(&self, session_key: &PublicKey, seq: u64) -> Option<Envelope> {
-        self.find(session_key, seq).map(|stored| stored.to_envelope())
+        self.find_statement(session_key, seq).map(|stored| stored.to_envelope())
     }
 
     pub(super) fn contains(&self, session_key: &PublicKey, seq: u64) -> bool {
-        self.find(session_key, seq).is_some()
+        self.find_statement(session_key, seq).is_some()
     }
 
     /// Hashes the session and the stored statements, so that the model checker can recognise states that will behave
     /// alike.
     pub(super) fn hash_future(&self, into: &mut impl std::hash::Hasher) {
         use std::hash::Hash as _;
-        (self.session.incarnation, self.session.session_key, self.floor).hash(into);
-        for (place, stored) in &self.kept {
+        (self.session.incarnation, self.session.session_key, self.evicted_below).hash(into);
+        for (place, stored) in &self.statements {
             (place, stored.digest).hash(into);
         }
     }
@@ -350,7 +352,7 @@ impl StatementWindow {
     /// Whether a peer reports a different digest for a statement that is also stored here. That suggests equivocation,
     /// so the caller should fetch the peer's copy as proof.
     pub fn contradicts(&self, head: &Head) -> bool {
-        self.find(&head.session_key, head.seq).is_some_and(|stored| stored.digest != head.digest)
+        self.find_statement(&head.session_key, head.seq).is_some_and(|stored| stored.digest != head.digest)
     }
 }
 
@@ -431,18 +433,18 @@ impl EquivocationProof {
         let second = AgentStatement::open(&self.second, session.key(), codec)?;
 
         for header in [first.header(), second.header()] {
-            let same = [
+            let field_checks = [
                 (header.cluster == session.cluster, "cluster"),
                 (header.node == session.node, "node"),
                 (header.persona == session.persona, "persona"),
             ];
-            check_fields(&same).map_err(ProofError::Inconsistent)?;
+            check_fields(&field_checks).map_err(ProofError::Inconsistent)?;
         }
 
         let seq = first.header().seq;
-        let other = second.header().seq;
-        if seq != other {
-            return Err(ProofError::DifferentNumbers { first: seq, second: other });
+        let second_seq = second.header().seq;
+        if seq != second_seq {
+            return Err(ProofError::DifferentNumbers { first: seq, second: second_seq });
         }
 
         let first = self.first.digest();

@@ -42,22 +42,22 @@ pub enum Liveness {
 /// Tracks the ping replies or heartbeats of one process, until it restarts.
 #[derive(Clone, Debug, Hash)]
 pub struct HangDetector {
-    source: ResponseKind,
+    response_kind: ResponseKind,
     /// Interval between pings or heartbeats.
-    every: Duration,
+    interval: Duration,
     /// The configured timeout. The actual timeout is longer while the observing agent is overloaded.
-    patience: Duration,
+    configured_timeout: Duration,
     /// When the current grace period ends.
-    quiet_until: Timestamp,
+    grace_until: Timestamp,
     /// Responses received since the process started.
     responses: u32,
     /// Whether a response arrived since the last grace period began.
-    fresh: bool,
+    has_responded_since_grace: bool,
     heard_at: Option<Timestamp>,
     /// When the next expected response is or was due. For pings, when the first unanswered ping was sent.
-    due: Option<Timestamp>,
+    response_due: Option<Timestamp>,
     unanswered_pings: u32,
-    lateness: Lateness,
+    lateness: ResponseDelayEstimate,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,91 +67,93 @@ enum ResponseKind {
 }
 
 impl HangDetector {
-    /// Creates a detector for a process that is pinged at the interval `every`. `patience` is the hang timeout.
-    pub fn of_pings(every: Duration, patience: Duration) -> Self {
-        Self::new(ResponseKind::Pings, every, patience)
+    /// Creates a detector for a process that is pinged once per `interval`.
+    pub fn of_pings(interval: Duration, hang_timeout: Duration) -> Self {
+        Self::new(ResponseKind::Pings, interval, hang_timeout)
     }
 
-    /// Creates a detector for a process that sends heartbeats. `every` is the time between two heartbeats.
-    pub fn of_heartbeats(every: Duration, patience: Duration) -> Self {
-        Self::new(ResponseKind::Heartbeats, every, patience)
+    /// Creates a detector for a process that sends a heartbeat once per `interval`.
+    pub fn of_heartbeats(interval: Duration, hang_timeout: Duration) -> Self {
+        Self::new(ResponseKind::Heartbeats, interval, hang_timeout)
     }
 
-    fn new(source: ResponseKind, every: Duration, patience: Duration) -> Self {
+    fn new(response_kind: ResponseKind, interval: Duration, configured_timeout: Duration) -> Self {
         Self {
-            source,
-            every,
-            patience,
-            quiet_until: Timestamp::ZERO,
+            response_kind,
+            interval,
+            configured_timeout,
+            grace_until: Timestamp::ZERO,
             responses: 0,
-            fresh: false,
+            has_responded_since_grace: false,
             heard_at: None,
-            due: None,
+            response_due: None,
             unanswered_pings: 0,
-            lateness: Lateness::default(),
+            lateness: ResponseDelayEstimate::default(),
         }
     }
 
-    /// Starts tracking a restarted process, with a grace period until `quiet_until`.
-    pub fn restart(&mut self, now: Timestamp, quiet_until: Timestamp) {
-        *self = Self::new(self.source, self.every, self.patience);
-        self.excuse(now, quiet_until);
+    /// Starts tracking a restarted process, with a grace period until `grace_until`.
+    pub fn restart(&mut self, now: Timestamp, grace_until: Timestamp) {
+        *self = Self::new(self.response_kind, self.interval, self.configured_timeout);
+        self.excuse(now, grace_until);
     }
 
-    /// Forgets the responses missed so far, and starts a grace period that lasts until `quiet_until`. Used after the
+    /// Forgets the responses missed so far, and starts a grace period that lasts until `grace_until`. Used after the
     /// node was suspended or the observing agent stalled.
-    pub fn excuse(&mut self, now: Timestamp, quiet_until: Timestamp) {
-        self.quiet_until = self.quiet_until.max(quiet_until);
-        self.fresh = false;
+    pub fn excuse(&mut self, now: Timestamp, grace_until: Timestamp) {
+        self.grace_until = self.grace_until.max(grace_until);
+        self.has_responded_since_grace = false;
         self.unanswered_pings = 0;
-        self.due = self.next_heartbeat_due(now);
+        self.response_due = self.next_heartbeat_due(now);
     }
 
     /// When the next heartbeat is due. `None` for a process that is pinged instead of sending heartbeats.
     fn next_heartbeat_due(&self, now: Timestamp) -> Option<Timestamp> {
-        (self.source == ResponseKind::Heartbeats).then_some(now + self.every)
+        (self.response_kind == ResponseKind::Heartbeats).then_some(now + self.interval)
     }
 
     /// Subtracts `delay`, the time for which the observer itself was stalled, from the time that the process has been
     /// silent.
     pub fn forgive(&mut self, now: Timestamp, delay: Duration) {
-        if let Some(due) = self.due
+        if let Some(due) = self.response_due
             && due < now
         {
-            self.due = Some((due + delay).min(now));
+            self.response_due = Some((due + delay).min(now));
         }
     }
 
     /// Records that a ping was sent.
     pub fn asked(&mut self, now: Timestamp) {
         self.unanswered_pings = self.unanswered_pings.saturating_add(1);
-        self.due.get_or_insert(now);
+        self.response_due.get_or_insert(now);
     }
 
-    /// Records a response. `round_trip` is set for a ping reply.
+    /// Records a response, and updates the estimate of the usual delay: from `round_trip` for a ping reply, and for a
+    /// heartbeat from how late it is.
     pub fn heard(&mut self, now: Timestamp, round_trip: Option<Duration>) {
         if let Some(round_trip) = round_trip {
             self.lateness.record(round_trip);
-        } else if self.fresh
-            && let Some(due) = self.due
+        } else if self.has_responded_since_grace
+            && let Some(due) = self.response_due
         {
             self.lateness.record(now.saturating_since(due));
         }
 
         self.responses = self.responses.saturating_add(1);
-        self.fresh = true;
+        self.has_responded_since_grace = true;
         self.heard_at = Some(now);
         self.unanswered_pings = 0;
-        self.due = self.next_heartbeat_due(now);
+        self.response_due = self.next_heartbeat_due(now);
     }
 
     pub(super) fn has_responded(&self) -> bool {
         self.responses > 0
     }
 
-    /// Counts a pulse that was written at `at` as a response, unless the process has never responded itself.
+    /// Counts a pulse that was written at `at` as a response. A pulse is an unsigned liveness timestamp. It is
+    /// ignored if the process has never responded itself, or if it is no newer than the last response.
     pub(super) fn record_pulse(&mut self, at: Timestamp) {
-        if self.has_responded() && self.next_heartbeat_due(at) > self.due {
+        if self.has_responded() && self.next_heartbeat_due(at) > self.response_due {
             self.heard(at, None);
         }
     }
@@ -162,41 +164,47 @@ impl HangDetector {
     }
 
     /// The earliest time at which the process can count as silent. `None` if no response is expected.
+    ///
+    /// Both the configured timeout and the process's usual delay must have passed, and both grow while the observer is
+    /// overloaded. A process that has never responded gets the longest timeout. A grace period can extend the result.
     pub fn deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
-        let due = self.due?;
-        let longest = self.patience * MAX_TIMEOUT_FACTOR;
+        let due = self.response_due?;
+        let longest = self.configured_timeout * MAX_TIMEOUT_FACTOR;
         let deadline = if self.responses == 0 {
             due + longest
         } else {
             let scaled = |time: Duration| (time * health.multiplier()).min(longest);
-            (self.silent_since(due) + scaled(self.patience)).max(due + scaled(self.lateness.upper_bound()))
+            (self.silent_since(due) + scaled(self.configured_timeout)).max(due + scaled(self.lateness.upper_bound()))
         };
 
-        let grace_applies = self.responses < RESPONSES_TO_END_GRACE || !self.fresh;
-        Some(if grace_applies { deadline.max(self.quiet_until) } else { deadline })
+        let grace_applies = self.responses < RESPONSES_TO_END_GRACE || !self.has_responded_since_grace;
+        Some(if grace_applies { deadline.max(self.grace_until) } else { deadline })
     }
 
-    /// When the silence began. `due` is the time at which the first missing response was expected.
+    /// When the silence began. `due` is the time at which the first missing response was expected. A pinged
+    /// process counts as silent since its last reply, but from at most one interval before `due`.
     fn silent_since(&self, due: Timestamp) -> Timestamp {
-        match (self.source, self.heard_at) {
-            (ResponseKind::Pings, Some(heard)) if self.fresh => heard.clamp(due - self.every, due),
+        match (self.response_kind, self.heard_at) {
+            (ResponseKind::Pings, Some(heard)) if self.has_responded_since_grace => {
+                heard.clamp(due - self.interval, due)
+            }
             _ => due,
         }
     }
 
     /// Whether the process counts as answering, silent or not yet heard from at `now`.
     pub fn liveness(&self, now: Timestamp, health: &SelfHealth) -> Liveness {
-        let missed = match (self.source, self.due) {
+        let missed = match (self.response_kind, self.response_due) {
             (ResponseKind::Pings, _) => self.unanswered_pings,
             (ResponseKind::Heartbeats, Some(due)) if due <= now => {
-                let intervals_overdue = now.saturating_since(due).as_nanos() / self.every.as_nanos().max(1);
+                let intervals_overdue = now.saturating_since(due).as_nanos() / self.interval.as_nanos().max(1);
                 u32::try_from(intervals_overdue).unwrap_or(u32::MAX).saturating_add(1)
             }
             (ResponseKind::Heartbeats, _) => 0,
         };
         if missed >= MIN_MISSED_RESPONSES && self.deadline(health).is_some_and(|deadline| deadline <= now) {
             Liveness::Silent
-        } else if self.fresh {
+        } else if self.has_responded_since_grace {
             Liveness::Answering
         } else {
             Liveness::Unheard
@@ -206,12 +214,12 @@ impl HangDetector {
 
 /// The smoothed mean and deviation of the response delay, weighted as in TCP's round-trip estimate (RFC 6298).
 #[derive(Clone, Copy, Debug, Default, Hash)]
-struct Lateness {
+struct ResponseDelayEstimate {
     mean: Duration,
     deviation: Duration,
 }
 
-impl Lateness {
+impl ResponseDelayEstimate {
     fn record(&mut self, late: Duration) {
         self.deviation = (self.deviation * 3 + self.mean.abs_diff(late)) / 4;
         self.mean = (self.mean * 7 + late) / 8;
@@ -256,19 +264,19 @@ impl SelfHealth {
     /// Records how late one of this agent's own timers fired. A late timer raises the score, and a punctual one
     /// lowers it.
     pub fn note(&mut self, now: Timestamp, late: Duration) {
-        let passed = now.saturating_since(self.updated_at);
+        let elapsed = now.saturating_since(self.updated_at);
         if late > Self::LATE {
             let raise = if late > Self::LATE * 2 { 2 } else { 1 };
             self.score = (self.score + raise).min(Self::LIMIT);
             // One stall can delay several timers, which then fire together. Only the first adds to `strain`. Before
             // adding, drain `strain` by the time that has passed, not counting the stall.
-            if passed > Self::LATE {
-                let left = self.strain.saturating_sub(passed.saturating_sub(late));
+            if elapsed > Self::LATE {
+                let left = self.strain.saturating_sub(elapsed.saturating_sub(late));
                 self.strain = (left + Self::STRAIN_PER_LATE_TIMER).min(Self::SLOW_STRAIN * 2);
             }
-        } else if passed >= Self::RECOVERY_INTERVAL {
+        } else if elapsed >= Self::RECOVERY_INTERVAL {
             self.score = self.score.saturating_sub(1);
-            self.strain = self.strain.saturating_sub(passed);
+            self.strain = self.strain.saturating_sub(elapsed);
         } else {
             return;
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The details that an agent publishes about a failing k3s, in addition to its verdict. They are unsigned, so no repair
 /// depends on them. Times are nanoseconds of `CLOCK_BOOTTIME`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forecast {
+pub struct RestartForecast {
     pub restart: Option<TrialRestart>,
     /// When a probe first failed, if the failure counted as a fault only later.
     pub failing_since_ns: Option<u64>,

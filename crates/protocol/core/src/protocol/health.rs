@@ -48,8 +48,10 @@ impl ReportedHealth {
         }
     }
 
-    /// The health that a quorum agrees on, by the rules at the top of this module, or `Unknown` if there is none.
-    /// `has_quorum` must return whether the reports of q vendors pass the test that it is given.
+    /// The health that a quorum agrees on, or `Unknown` if there is none. If a quorum reports the subject down, it must
+    /// agree on how. Otherwise the result is the best UP health that a quorum's reports reach or exceed.
+    ///
+    /// `has_quorum` must return whether the reports of a quorum of vendors pass the test that it is given.
     pub fn agreed_by_quorum(has_quorum: impl Fn(&dyn Fn(Self) -> bool) -> bool) -> Self {
         let agreed = if has_quorum(&|report| Self::DOWN.contains(&report)) {
             Self::DOWN.into_iter().find(|health| has_quorum(&|report| report == *health))

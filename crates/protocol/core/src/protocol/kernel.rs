@@ -29,9 +29,9 @@
 //! # The seal
 //!
 //! * The state is private. Proposers can read it through shared references, and keep their own in
-//!   [`SubjectRecord::plan`], whose type the kernel does not know.
-//! * A method that takes [`Trusted`] passes in a fact from outside: the time, systemd, the disk, the executor, an agent
-//!   or the operator. Only the warden's `inputs` module has that token.
+//!   [`SubjectRecord::proposer`], whose type the kernel does not know.
+//! * A method that takes [`TrustedInput`] passes in a fact from outside: the time, systemd, the disk, the executor, an
+//!   agent or the operator. Only the warden's `inputs` module has that token.
 //! * Any other method may be called at any time, with any arguments that name a configured subject or runbook. The
 //!   simulator does that at random.
 //! * The seal is against bugs. It does not stop code that invents an input and passes it to `Warden::step`.
@@ -61,10 +61,10 @@ mod subject;
 mod transactions;
 pub mod vote_keeper;
 
-pub use ballots::{BallotBox, CastBallot, ModelChoice, RunbookProposal};
+pub use ballots::{BallotBox, ModelChoice, RunbookProposal, VerifiedBallot};
 pub use budgets::RepairCost;
 pub use counter::{EligibleVendors, VendorCount};
-pub use effects::{GateStatus, ReplyTo, WardenAnswer, WardenEffect, WardenEvent};
+pub use effects::{FleetGateStatus, ReplyTo, WardenAnswer, WardenEffect, WardenEvent};
 pub use journal::{JournalState, PlacedHold, RecoveredJournal};
 pub use orders::{AppliedOrder, FleetHold, Hold, ReleaseProof, SAME_FAULT_WINDOW};
 pub use outcomes::{ActionError, NextRound, StepEnd, StepEnding};
@@ -73,7 +73,7 @@ pub use refusal::{ProposalDenial, Refusal};
 pub use sessions::{AgentRecord, PeerFacts, PeerUnit};
 pub use steps::StepKind;
 pub use subject::SubjectRecord;
-pub use transactions::{CommandEnd, RunbookFate, RunbookStore};
+pub use transactions::{RunbookCommandEnd, RunbookFate, RunbookStore};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
@@ -88,11 +88,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The fault classes that can be voted on, strongest evidence first.
-pub const VOTABLE: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, FaultClass::Broken];
+pub const VOTABLE_CLASSES: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, FaultClass::Broken];
 
 /// The right to tell the kernel what has happened outside. Only [`Kernel::start`] makes one.
 #[derive(Clone, Copy, Debug)]
-pub struct Trusted(());
+pub struct TrustedInput(());
 
 /// Everything needed to start a kernel, apart from its journal.
 pub struct KernelConfig<C> {
@@ -113,9 +113,9 @@ pub struct KernelConfig<C> {
 /// A kernel that has appended its BOOT record. It publishes and authorises nothing until that is on disk.
 pub struct StartedKernel<C, P> {
     pub kernel: Kernel<C, P>,
-    pub trusted: Trusted,
+    pub trusted: TrustedInput,
     /// The runbook command that the last warden left without an outcome.
-    pub interrupted: Option<CommandEnd>,
+    pub interrupted_command: Option<RunbookCommandEnd>,
 }
 
 /// The state on which the safety rules rest. `P` is the state that the proposers keep for each subject.
@@ -132,8 +132,8 @@ pub struct Kernel<C, P> {
     wall_ms: u64,
     started_at: Timestamp,
     /// The uptime, summed over all boots, at `started_at`.
-    accumulated_before: Duration,
-    stopping: bool,
+    uptime_at_start: Duration,
+    is_stopping: bool,
 
     entropy: [u8; 32],
     nonces_issued: u64,
@@ -143,34 +143,34 @@ pub struct Kernel<C, P> {
 
     agents: BTreeMap<PersonaId, AgentRecord>,
     /// The nonce for each process that is about to request a session.
-    nonces: BTreeMap<u32, Nonce>,
+    session_nonces: BTreeMap<u32, Nonce>,
     /// A counter that grows whenever a heartbeat changes the displayed status. It affects no decision.
-    heartbeat_news: u64,
+    status_version: u64,
 
     subjects: BTreeMap<SubjectName, SubjectRecord<P>>,
     /// The daily repair count of the whole node.
-    node: RepairLedger,
+    node_ledger: RepairLedger,
     /// The operator's holds. The key `None` stands for all subjects.
     holds: BTreeMap<Option<SubjectName>, Hold>,
     fleet_hold: Option<Hold>,
     runbooks: RunbookStore,
     journal: JournalState,
     /// The effects that [`Self::take_effects`] returns next.
-    out: Vec<WardenEffect>,
+    effects: Vec<WardenEffect>,
 }
 
 impl<C: StatementCodec, P: Clone> Kernel<C, P> {
-    /// Starts from a recovered journal. Each subject gets a copy of `plan`.
+    /// Starts from a recovered journal. Each subject gets a copy of `proposer_state`, which the kernel only stores.
     pub fn start(
         config: KernelConfig<C>,
         recovered: &RecoveredJournal,
-        plan: &P,
+        proposer_state: &P,
         now: Timestamp,
         wall_ms: u64,
     ) -> StartedKernel<C, P> {
         let KernelConfig { key, roster, policy, default_limits, stored_retries, runbooks, boot, codec, entropy } =
             config;
-        let accumulated = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
+        let total_uptime = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let mut kernel = Self {
             key: Arc::new(key),
             default_limits: Arc::new(default_limits),
@@ -180,28 +180,28 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             now,
             wall_ms,
             started_at: now,
-            accumulated_before: accumulated,
-            stopping: false,
+            uptime_at_start: total_uptime,
+            is_stopping: false,
             entropy,
             nonces_issued: 0,
             episodes_opened: 0,
             sessions_opened: 0,
             set_epoch: SetEpoch(0),
             agents: sessions::recover_agents(&roster, recovered),
-            nonces: BTreeMap::new(),
-            heartbeat_news: 0,
+            session_nonces: BTreeMap::new(),
+            status_version: 0,
             subjects: BTreeMap::new(),
-            node: budgets::recover_ledger(recovered, None, &budgets::node_budget(&policy), accumulated),
+            node_ledger: budgets::recover_ledger(recovered, None, &budgets::node_budget(&policy), total_uptime),
             holds: orders::recover_holds(recovered, now, wall_ms),
             fleet_hold: None,
             runbooks: RunbookStore::default(),
-            journal: JournalState::new(recovered, accumulated),
-            out: Vec::new(),
+            journal: JournalState::new(recovered, total_uptime),
+            effects: Vec::new(),
             roster,
             policy,
         };
         for name in kernel.policy.clone().subjects.keys() {
-            let subject = kernel.recover_subject(name, recovered, plan.clone());
+            let subject = kernel.recover_subject(name, recovered, proposer_state.clone());
             kernel.subjects.insert(name.clone(), subject);
         }
         kernel.recover_receipts(recovered);
@@ -210,33 +210,33 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
 
         let mut interrupted = None;
         if kernel.journal.damage.is_none() {
-            kernel.append_boot();
+            kernel.append_boot_record();
             for open in &recovered.open_intents {
                 interrupted = kernel.recover_open_intent(open).or(interrupted);
             }
         }
         kernel.set_runbooks(runbooks);
-        StartedKernel { kernel, trusted: Trusted(()), interrupted }
+        StartedKernel { kernel, trusted: TrustedInput(()), interrupted_command: interrupted }
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Advances the kernel's clock, which never goes back. `wall_ms` is Unix time, and is used only for the length of
     /// holds and for display.
-    pub fn set_time(&mut self, _: Trusted, now: Timestamp, wall_ms: u64) {
+    pub fn set_time(&mut self, _: TrustedInput, now: Timestamp, wall_ms: u64) {
         self.now = self.now.max(now);
         self.wall_ms = wall_ms;
     }
 
     /// Records whether the system is shutting down. No repair starts while it is.
-    pub fn set_stopping(&mut self, _: Trusted, stopping: bool) {
-        self.stopping = stopping;
+    pub fn set_stopping(&mut self, _: TrustedInput, stopping: bool) {
+        self.is_stopping = stopping;
     }
 
     /// Discards the verdicts and the healthy time after a suspend, so that time spent suspended earns no budget. The
     /// timer of a pending journal write starts over.
-    pub fn resume_after_suspend(&mut self, _: Trusted) {
-        self.journal.unsynced = self.journal.unsynced.map(|_| self.now);
+    pub fn resume_after_suspend(&mut self, _: TrustedInput) {
+        self.journal.unsynced_since = self.journal.unsynced_since.map(|_| self.now);
         for subject in self.subjects.values_mut() {
             subject.verdicts.clear();
             subject.ledger.inactive();
@@ -244,10 +244,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The effects since the last call, in the order in which they must be carried out.
-    pub fn take_effects(&mut self, _: Trusted) -> Vec<WardenEffect> {
+    pub fn take_effects(&mut self, _: TrustedInput) -> Vec<WardenEffect> {
         // The count of preventive runs must survive a restart, even if no proposer asks to save it.
         self.save_runbooks();
-        std::mem::take(&mut self.out)
+        std::mem::take(&mut self.effects)
     }
 
     /// An unpredictable nonce: SHA-256 in counter mode over the entropy given at start-up.
@@ -269,11 +269,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// The uptime, summed over all boots.
     pub fn total_uptime(&self) -> Duration {
-        self.accumulated_before + self.now.saturating_since(self.started_at)
+        self.uptime_at_start + self.now.saturating_since(self.started_at)
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.stopping
+        self.is_stopping
     }
 
     pub fn instance(&self) -> WardenInstance {

@@ -7,9 +7,9 @@ use super::evidence::{Attestation, FaultClass, Reason, TickEnd};
 pub use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 
 /// The `resume_at` of a BROKEN report about a CLI on trial. Older releases ignore that field for BROKEN.
-const ON_TRIAL: u64 = 0;
+const CLI_ON_TRIAL_MARKER: u64 = 0;
 /// The `resume_at` of an `auth` verdict about a persona that has never worked.
-const FIRST_LOGIN: u64 = 0;
+const FIRST_LOGIN_MARKER: u64 = 0;
 /// The `uid` of a fleet-wide hold. No real user has it.
 const FLEET_UID: u32 = u32::MAX;
 /// The exit status of an agent that must restart to load a new roster or configuration: `EX_TEMPFAIL` of sysexits.h.
@@ -27,7 +27,7 @@ impl CliSuspicion {
     /// Reads the marker from the `resume_at` field of a report.
     fn decode(fault: Option<FaultClass>, resume_at: Option<u64>) -> Self {
         match (fault, resume_at) {
-            (Some(FaultClass::Broken), Some(ON_TRIAL)) => Self::OnTrial,
+            (Some(FaultClass::Broken), Some(CLI_ON_TRIAL_MARKER)) => Self::OnTrial,
             _ => Self::NotSuspected,
         }
     }
@@ -35,7 +35,7 @@ impl CliSuspicion {
     /// Writes the marker to `resume_at`, if the report is of a BROKEN fault.
     fn encode(self, fault: Option<FaultClass>, resume_at: &mut Option<u64>) {
         if fault == Some(FaultClass::Broken) {
-            *resume_at = (self == Self::OnTrial).then_some(ON_TRIAL);
+            *resume_at = (self == Self::OnTrial).then_some(CLI_ON_TRIAL_MARKER);
         }
     }
 }
@@ -77,19 +77,20 @@ impl CliReport for Attestation {
 impl Attestation {
     /// Whether the subject is a persona that is not logged in, and has never worked.
     pub(crate) fn awaits_first_login(&self) -> bool {
-        self.reason == Reason::Auth && self.resume_at == Some(FIRST_LOGIN)
+        self.reason == Reason::Auth && self.resume_at == Some(FIRST_LOGIN_MARKER)
     }
 
     /// Records whether the persona is waiting for its first login. Has no effect unless the reason is `auth`. It
     /// overwrites `resume_at`, so a wrapper cannot set this marker itself.
-    pub(crate) fn set_first_login(&mut self, is_first: bool) {
+    pub(crate) fn set_awaits_first_login(&mut self, is_first: bool) {
         if self.reason == Reason::Auth {
-            self.resume_at = is_first.then_some(FIRST_LOGIN);
+            self.resume_at = is_first.then_some(FIRST_LOGIN_MARKER);
         }
     }
 }
 
-/// When the subject of an ENVIRONMENT verdict can work again, in Unix seconds.
+/// When the subject of an ENVIRONMENT verdict can work again, in Unix seconds. `None` if that is unknown, or if
+/// `resume_at` only holds the marker for a first login.
 pub fn resume_time(verdict: &Attestation) -> Option<u64> {
     if verdict.awaits_first_login() { None } else { verdict.resume_at }
 }

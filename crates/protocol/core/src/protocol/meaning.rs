@@ -89,6 +89,7 @@ impl VerdictMeaning {
         }
     }
 
+    /// Decodes an UP verdict. A persona works only if its last tick succeeded; otherwise it merely runs.
     const fn decode_up(kind: KindName, reason: Reason) -> Self {
         match (kind, reason) {
             (_, Reason::CannotSee) => Self::Unverified,

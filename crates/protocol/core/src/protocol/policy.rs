@@ -34,6 +34,7 @@ impl Mode {
     }
 }
 
+/// What kind of unit a guarded subject is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubjectKind {
     /// A persona's wrapper unit.
@@ -96,11 +97,11 @@ pub struct BudgetPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DefaultLimits {
     /// The subjects for which no `budget` key is written.
-    pub budgets: BTreeSet<SubjectName>,
+    pub subjects_with_default_budget: BTreeSet<SubjectName>,
     /// The subjects for which `budget.per_day` is not written.
-    pub per_day: BTreeSet<SubjectName>,
+    pub subjects_with_default_per_day: BTreeSet<SubjectName>,
     /// If `node_per_day` is not written, neither it nor the vendors' shares are enforced.
-    pub node_per_day: bool,
+    pub is_node_limit_default: bool,
 }
 
 /// Which of a subject's keys the operator wrote. A written key wins over a cautious default. The policy digest does not
@@ -136,7 +137,7 @@ pub struct SubjectPolicy {
     /// The repair steps, in order of escalation.
     pub ladder: Vec<RungPolicy>,
     pub budget: BudgetPolicy,
-    pub written: WrittenKeys,
+    pub written_keys: WrittenKeys,
 }
 
 impl SubjectPolicy {
@@ -164,7 +165,11 @@ impl SubjectPolicy {
     /// Extra time for repairing a unit whose probe fails. The unit may ignore SIGTERM until systemd's stop timeout,
     /// which is 90 seconds by default.
     pub(crate) fn extra_stop_time(&self, class: FaultClass) -> Duration {
-        if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
+        if self.kind == SubjectKind::Unit && class == FaultClass::Broken {
+            Duration::from_secs(120)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Whether HANG or BROKEN can apply in this unit state: the unit is running, or is a k3s that is still starting.
@@ -374,7 +379,7 @@ pub struct NoSuchSubject {
 }
 
 /// Every repair step that runs in its own systemd unit, with the step's subject and index.
-pub fn steps_with_units(policy: &Policy) -> impl Iterator<Item = (&SubjectName, usize, &RungPolicy)> {
+pub fn steps_with_own_units(policy: &Policy) -> impl Iterator<Item = (&SubjectName, usize, &RungPolicy)> {
     policy.subjects.iter().flat_map(|(subject, configured)| {
         let steps = configured.ladder.iter().enumerate();
         steps.filter(|(_, step)| runs_in_own_unit(&step.action)).map(move |(index, step)| (subject, index, step))

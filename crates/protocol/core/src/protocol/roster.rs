@@ -121,7 +121,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Validates a roster. `digest` is the digest of its signed payload.
+    /// Validates a roster: every key must be usable and unique, every persona unique, and f and q must fit the number
+    /// of vendors. `digest` is the digest of its signed payload.
     pub fn new(statement: RosterStatement, digest: Digest) -> Result<Self, RosterError> {
         let mut members = BTreeMap::new();
         let mut holder_by_key: BTreeMap<PublicKey, String> = BTreeMap::new();
@@ -218,9 +219,9 @@ impl Roster {
         &self.vendors
     }
 
-    /// The vendors that may vote on a subject: all except `own`, the vendor of a subject that is an agent.
-    pub fn eligible_vendors<'a>(&'a self, own: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
-        self.vendors.iter().filter(move |vendor| Some(*vendor) != own)
+    /// The vendors that may vote on a subject: all except `excluded`, the vendor of a subject that is an agent.
+    pub fn eligible_vendors<'a>(&'a self, excluded: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
+        self.vendors.iter().filter(move |vendor| Some(*vendor) != excluded)
     }
 }
 

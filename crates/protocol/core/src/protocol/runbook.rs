@@ -19,7 +19,7 @@ use std::time::Duration;
 /// to keep a receipt within its maximum size.
 pub const MAX_RUNBOOKS: usize = 32;
 /// The maximum number of runbooks that start automatically in one episode.
-pub const MAX_PER_EPISODE: usize = 3;
+pub const MAX_RUNBOOKS_PER_EPISODE: usize = 3;
 /// How often each preventive runbook may start automatically in 24 hours of uptime.
 pub(crate) const PREVENTIVE_PER_DAY: u32 = 3;
 

@@ -76,12 +76,12 @@ pub fn verify_request(
 ) -> Result<(Verified<SessionRequest>, VerifyingKey), SessionError> {
     let member = roster.member(persona).ok_or_else(|| SessionError::UnknownPersona(persona.clone()))?;
     let request = envelope.open(&roster.verifying_key(member.key)?, codec).map_err(SessionError::Request)?;
-    let same = [
+    let field_checks = [
         (request.persona == *persona, "persona"),
         (request.cluster == *roster.cluster(), "cluster"),
         (request.node == *roster.node(), "node"),
     ];
-    check_fields(&same).map_err(SessionError::Inconsistent)?;
+    check_fields(&field_checks).map_err(SessionError::Inconsistent)?;
     let key = VerifyingKey::new(request.session_key)?;
     Ok((request, key))
 }
@@ -95,11 +95,11 @@ pub fn verify_session<C: Codec<Session> + Codec<SessionRequest>>(
     let warden = roster.verifying_key(roster.statement().warden)?;
     let session: Verified<Session> = envelope.open(&warden, codec).map_err(SessionError::Session)?;
     let (request, key) = verify_request(&session.request, &session.persona, roster, codec)?;
-    let same = [
+    let field_checks = [
         (session.cluster == *roster.cluster(), "cluster"),
         (session.node == *roster.node(), "node"),
         (session.session_key == request.session_key, "session_key"),
     ];
-    check_fields(&same).map_err(SessionError::Inconsistent)?;
+    check_fields(&field_checks).map_err(SessionError::Inconsistent)?;
     Ok(VerifiedSession { session, key })
 }

@@ -55,7 +55,7 @@ pub use page_cause::PageCause;
 use super::codec::StatementCodec;
 use super::episode::{CertifiedFault, EpisodeState, RunningChallenge};
 use super::evidence::FaultClass;
-use super::kernel::{self, Kernel, VOTABLE};
+use super::kernel::{self, Kernel, VOTABLE_CLASSES};
 use super::policy::Policy;
 use super::statement::StateName;
 use super::types::{SubjectName, Timestamp};
@@ -82,19 +82,19 @@ pub struct Warden<C: StatementCodec> {
     blind_since: Option<Timestamp>,
     /// Makes k3s repairs wait for a slot from the fleet layer, which limits restarts across nodes. `None` if `[fleet]`
     /// is not configured.
-    gate: Option<gate::SlotGate>,
-    runbooks: runbooks::RunbookProposer,
+    fleet_gate: Option<gate::SlotGate>,
+    runbook_proposer: runbooks::RunbookProposer,
 }
 
 impl<C: StatementCodec> Warden<C> {
     /// Makes all proposals that are due, and publishes the episodes. It runs after every input.
-    fn propose(&mut self) {
+    fn run_proposers(&mut self) {
         self.judge_deferred_steps();
         self.kernel.refill_budgets(Subject::is_retrying);
         self.reset_ladders_after_good_ticks();
         self.track_downtimes();
         self.track_incidents();
-        self.track_runs();
+        self.track_stopped_and_proven_runs();
         self.kernel.extend_approvals();
         self.detect_mass_accusation();
         self.extend_wait_for_slot();
@@ -119,7 +119,7 @@ impl<C: StatementCodec> Warden<C> {
 
         self.advance_runbooks();
         self.schedule_retries();
-        self.update_gate();
+        self.update_fleet_gate();
         self.kernel.save_uptime_if_due();
 
         self.track_accusations();
@@ -145,15 +145,15 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Rebuilds the proposers' state for each subject from the recovered receipts.
-    fn recover_plans(&mut self, recovered: &RecoveredJournal) {
+    fn recover_proposer_states(&mut self, recovered: &RecoveredJournal) {
         for envelope in &recovered.receipts {
             if let Some(receipt) = self.kernel.open_own_receipt(envelope) {
-                self.note_fault(&receipt.subject, receipt.class);
+                self.note_if_good_tick_needed(&receipt.subject, receipt.class);
             }
         }
 
         for name in &self.subject_names() {
-            self.plan_mut(name).has_acted = self.subject(name).state.is_committed();
+            self.proposer_state_mut(name).has_acted = self.subject(name).state.is_committed();
             self.recover_downtime(name);
             self.recover_incidents(name, recovered);
         }
@@ -161,15 +161,15 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Handles a new invocation of the subject's unit: forgets the old one's challenges, and calls off any repair that
     /// has not started. A step that is being judged gets no credit for a recovery.
-    fn follow_new_run(&mut self, name: &SubjectName) {
+    fn handle_new_run(&mut self, name: &SubjectName) {
         let state = &self.subject(name).state;
         let is_being_judged = matches!(state, EpisodeState::Settling { .. } | EpisodeState::Unconfirmed { .. });
         let is_open = state.is_open();
 
         let grace_until = self.grace_until;
-        let plan = self.plan_mut(name);
-        plan.reset_challenges(grace_until);
-        plan.has_lost_credit |= is_being_judged;
+        let proposer = self.proposer_state_mut(name);
+        proposer.reset_challenges(grace_until);
+        proposer.has_step_lost_credit |= is_being_judged;
         if is_open {
             self.enter_state(name, EpisodeState::Healthy, StateReason::NewIncarnation);
         }
@@ -188,19 +188,19 @@ impl<C: StatementCodec> Warden<C> {
     fn enter_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
         let now = self.now();
         let was_asking = matches!(self.subject(name).state, EpisodeState::AwaitingApproval { .. });
-        let plan = self.plan_mut(name);
+        let proposer = self.proposer_state_mut(name);
         if state == EpisodeState::Healthy {
-            plan.starved_challenges = 0;
+            proposer.starved_challenges = 0;
         }
-        if was_asking && let Some(request) = &mut plan.approval_request {
+        if was_asking && let Some(request) = &mut proposer.approval_request {
             request.until = now;
         }
-        self.kernel.enter_state(name, state, reason);
+        self.kernel.propose_state(name, state, reason);
     }
 
     fn start_episode(&mut self, name: &SubjectName) {
         self.kernel.start_episode(name);
-        self.plan_mut(name).has_acted = false;
+        self.proposer_state_mut(name).has_acted = false;
     }
 
     fn report_refusal(&mut self, name: &SubjectName, refusal: Refusal) {
@@ -227,7 +227,7 @@ impl<C: StatementCodec> Warden<C> {
         self.subjects().filter(|subject| test(subject)).map(|subject| subject.name.clone()).collect()
     }
 
-    fn plan_mut(&mut self, name: &SubjectName) -> &mut ProposerState {
-        self.kernel.plan_mut(name)
+    fn proposer_state_mut(&mut self, name: &SubjectName) -> &mut ProposerState {
+        self.kernel.proposer_state_mut(name)
     }
 }

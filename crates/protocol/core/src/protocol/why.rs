@@ -33,7 +33,7 @@ closed_set!(
         Starved = "starved",
         Traced = "traced",
         /// Either the challenged process is waiting for disk or memory, or an outside cause hides whether a repair
-/// helped.
+        /// helped.
         Blocked = "blocked",
 
         AnotherRungAnswers = "another_rung_answers",

@@ -45,6 +45,7 @@ impl TryFrom<v1::Attestation> for Attestation {
 
     fn try_from(message: v1::Attestation) -> Result<Self, DecodeError> {
         let verdict = parse_verdict(message.verdict)?;
+        // Only a DOWN verdict must name a fault class.
         let class = match parse_fault_class(message.fault_class) {
             Ok(class) => Some(class),
             Err(DecodeError::Missing(_)) if verdict != Verdict::Down => None,

@@ -49,6 +49,7 @@ impl TryFrom<v1::TickEnd> for TickEnd {
     type Error = DecodeError;
 
     fn try_from(message: v1::TickEnd) -> Result<Self, DecodeError> {
+        // A tick can fail only as BROKEN or ENVIRONMENT. The empty string means that it succeeded.
         let fault = match message.fault_class.as_str() {
             "" => None,
             text => match parse_enum(text, "fault_class", FaultClass::from_word)? {

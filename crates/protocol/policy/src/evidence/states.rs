@@ -3,6 +3,7 @@
 use crate::closed_set;
 
 closed_set!(
+    /// The `ActiveState` of a unit.
     ActiveState {
         Active = "active",
         Reloading = "reloading",
@@ -16,6 +17,7 @@ closed_set!(
 );
 
 impl ActiveState {
+    /// Whether the unit is running, which includes a reload or a refresh.
     pub const fn is_up(self) -> bool {
         matches!(self, Self::Active | Self::Reloading | Self::Refreshing)
     }
@@ -26,7 +28,7 @@ impl ActiveState {
     }
 
     /// Whether the unit is started or stopping.
-    pub const fn is_busy(self) -> bool {
+    pub const fn is_started_or_stopping(self) -> bool {
         self.is_started() || matches!(self, Self::Deactivating)
     }
 }

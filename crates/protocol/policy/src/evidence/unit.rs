@@ -198,8 +198,8 @@ pub const fn is_operator_intent(reading: UnitReading) -> bool {
 
 /// Whether a unit's process runs but has not finished starting, and the operator has not intervened.
 pub fn is_starting(unit: &UnitState, reading: UnitReading) -> bool {
-    let is_left_to_itself = matches!(reading, UnitReading::Unknown(Reason::Starting | Reason::JobPending));
-    unit.activity == Activity::Activating && unit.main_pid.is_some() && is_left_to_itself
+    let has_no_operator_action = matches!(reading, UnitReading::Unknown(Reason::Starting | Reason::JobPending));
+    unit.activity == Activity::Activating && unit.main_pid.is_some() && has_no_operator_action
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub struct CliFiles {
     pub user_dir: UserDir,
     /// A file that only the CLI writes. It is in the home, or in the directory that the [`UserDir`]'s variable names.
-    pub state: Option<&'static str>,
+    pub state_file: Option<&'static str>,
     pub settings: &'static [&'static str],
     /// Settings in the working directory that only this user has.
     pub local_settings: &'static [&'static str],
@@ -17,7 +17,7 @@ pub struct CliFiles {
     /// Relative to the working directory.
     pub project_rules: Option<RuleDirSpec>,
     /// The absolute paths of the files with rules that only root can write, and of the directory with more of them.
-    pub managed: Option<(&'static [&'static str], RuleDirSpec)>,
+    pub managed_rules: Option<(&'static [&'static str], RuleDirSpec)>,
     /// The files whose text is added to every prompt, also from the working directory and those above it.
     pub instructions: &'static [&'static str],
     /// The variable in which a hook gets the working directory.
@@ -71,14 +71,14 @@ pub struct SessionHandling {
     pub storage: &'static [SessionStorage],
     /// The short flags that resume a session, or name one.
     pub short_flags: &'static [char],
-    /// The CLI accepts `switch` and a session id only together with one of these arguments. Empty if it always accepts
-    /// them.
-    pub needs: &'static [&'static str],
+    /// The CLI accepts `no_storage_flag` and a session id only together with one of these arguments. Empty if it always
+    /// accepts them.
+    pub required_args: &'static [&'static str],
     /// The flag that stops it from storing a session.
-    pub switch: Option<&'static str>,
-    /// Whether a run with `switch` leaves no file, so that no search is needed.
-    pub switch_leaves_nothing: bool,
-    pub given_id: SessionIdPolicy,
+    pub no_storage_flag: Option<&'static str>,
+    /// Whether a run with `no_storage_flag` leaves no file, so that no search is needed.
+    pub flag_leaves_no_files: bool,
+    pub id_policy: SessionIdPolicy,
 }
 
 /// When zeta-bft chooses a run's session id, because the CLI's output may not reveal it.
@@ -95,12 +95,12 @@ pub struct SessionStorage {
     /// The environment variables that move the directory, in order of precedence.
     pub variables: &'static [&'static str],
     /// The directory without those variables. A relative path is in the home directory.
-    pub default: &'static str,
+    pub default_dir: &'static str,
     /// The files of a session. `*` stands for any part of a name, `{id}` for the session's id, and `{short}` for the
     /// id's first group.
-    pub sessions: &'static [&'static str],
+    pub session_patterns: &'static [&'static str],
     /// What the CLI creates for each working directory. `{dir}` stands for that directory's name.
-    pub projects: &'static [&'static str],
+    pub project_patterns: &'static [&'static str],
 }
 
 /// What a rollback must know about a CLI's installation.
@@ -114,5 +114,5 @@ pub struct InstallationSpec {
     /// The helper programs that it runs from its own directory.
     pub companions: &'static [&'static str],
     /// The names of its credential files, which the saved copy of any CLI leaves out.
-    pub never_copied: &'static [&'static str],
+    pub credential_files: &'static [&'static str],
 }

@@ -27,7 +27,7 @@ pub struct QuestionContext<'a> {
     /// The question's working directory.
     pub directory: &'a Path,
     /// The flags and values that are kept from a tick's command.
-    pub kept: &'a [[&'a str; 2]],
+    pub kept_options: &'a [[&'a str; 2]],
     /// Reads a file from the CLI's own directory.
     pub read_config: &'a dyn Fn(&str) -> String,
 }
@@ -42,8 +42,8 @@ pub struct QuestionExtras {
 
 impl QuestionExtras {
     /// Passes the answer's schema on the command line, for a CLI that takes it as the value of `--json-schema`.
-    pub(crate) fn with_schema_argument(asking: &QuestionContext<'_>) -> Self {
-        Self { arguments: vec!["--json-schema".to_owned(), asking.schema.to_owned()], file: None }
+    pub(crate) fn with_schema_argument(question: &QuestionContext<'_>) -> Self {
+        Self { arguments: vec!["--json-schema".to_owned(), question.schema.to_owned()], file: None }
     }
 }
 
@@ -64,11 +64,11 @@ pub struct EmptyHome {
     /// The environment variable that replaces the home.
     pub variable: &'static str,
     /// The files that the CLI needs to log in.
-    pub linked: &'static [&'static str],
+    pub linked_files: &'static [&'static str],
     /// Its JSON settings.
     pub settings: &'static str,
     /// The settings that select the login and the model.
-    pub kept: &'static [&'static str],
+    pub kept_settings: &'static [&'static str],
     /// The table of settings in which `enabled = false` turns all hooks off.
     pub hooks_table: &'static str,
 }

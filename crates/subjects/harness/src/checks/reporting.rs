@@ -15,9 +15,9 @@ use zeta_bft_settings::toml_source::SourceLocation;
 pub fn validate_reporting(
     keys: &MergedTable<&PersonaFragment>,
 ) -> Result<(ReportingSettings, Vec<String>), ConfigError> {
-    let command = keys.get(|p| &p.command).map(|at| ("command", at.place));
-    let prompt = keys.get(|p| &p.prompt).map(|at| ("prompt", at.place));
-    let pace = keys.get(|p| &p.tick_interval).map(|at| ("tick_interval", at.place));
+    let command = keys.get(|p| &p.command).map(|at| ("command", at.location));
+    let prompt = keys.get(|p| &p.prompt).map(|at| ("prompt", at.location));
+    let tick_interval = keys.get(|p| &p.tick_interval).map(|at| ("tick_interval", at.location));
 
     let mut notes = Vec::new();
     // Tells whether `key` is in effect, and adds a note if a later file sets one of the `overriding` keys.
@@ -30,14 +30,16 @@ pub fn validate_reporting(
         later.is_none()
     };
     let brief = match keys.get(|p| &p.brief) {
-        Some(at) if *at.value => applies("brief", &at.place, &[&command, &prompt]),
+        Some(at) if *at.value => applies("brief", &at.location, &[&command, &prompt]),
         _ => false,
     };
 
     let interval =
         duration_in_range(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
     let mut is_quiet = match keys.get(|p| &p.quiet_interval) {
-        Some(at) if !interval.is_zero() => applies("quiet_interval", &at.place, &[&command, &prompt, &pace]),
+        Some(at) if !interval.is_zero() => {
+            applies("quiet_interval", &at.location, &[&command, &prompt, &tick_interval])
+        }
         _ => false,
     };
     if is_quiet && keys.get(|p| &p.when).is_some_and(|at| !at.value.is_empty()) {

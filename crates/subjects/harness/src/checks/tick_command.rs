@@ -20,7 +20,7 @@ pub(super) struct TickCommand {
     pub harness: Option<Harness>,
     pub reporting: ReportingSettings,
     /// One message for each key that a later file overrides.
-    pub overridden: Vec<String>,
+    pub override_notes: Vec<String>,
 }
 
 /// Builds a persona's tick command from its `command` or its `harness`, whichever is in effect.
@@ -29,10 +29,12 @@ pub(super) fn resolve(
     name: &str,
     header: &SourceLocation,
 ) -> Result<TickCommand, ConfigError> {
+    // Lists each of these keys that is set, with its location in the configuration.
     macro_rules! places {
-        ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.place))),*] };
+        ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.location))),*] };
     }
     let mut overridden = Vec::new();
+    // Tells whether `key` is set in an earlier file than the key `by`, and if so adds a message to `overridden`.
     let mut is_overridden = |key: &str, place: &SourceLocation, by: &str, later: &SourceLocation| {
         let is_earlier = keys.file_index(place) < keys.file_index(later);
         if is_earlier {
@@ -43,12 +45,12 @@ pub(super) fn resolve(
     };
 
     let preset = match keys.get(|p| &p.harness) {
-        Some(at) => Some((parse_harness(&at)?, at.place)),
+        Some(at) => Some((parse_harness(&at)?, at.location)),
         None => None,
     };
     let mut explicit = keys.get(|p| &p.command);
     if let (Some(command), Some((_, preset_place))) = (&explicit, &preset)
-        && is_overridden("command", &command.place, "harness", preset_place)
+        && is_overridden("command", &command.location, "harness", preset_place)
     {
         explicit = None;
     }
@@ -57,21 +59,21 @@ pub(super) fn resolve(
         for (key, place) in
             places!(model, prompt, brief, quiet_interval, permissions, program, extra_args).into_iter().flatten()
         {
-            if !is_overridden(key, &place, "command", &explicit.place) {
+            if !is_overridden(key, &place, "command", &explicit.location) {
                 let message = format!("`{key}` cannot be combined with `command`, which is run exactly as written");
-                return place.refuse_with(message, "remove this key, or replace `command` with `harness`");
+                return place.refuse_with_remark(message, "remove this key, or replace `command` with `harness`");
             }
         }
 
-        let preset = preset.filter(|(_, place)| !is_overridden("harness", place, "command", &explicit.place));
-        let argv = explicit.command()?;
+        let preset = preset.filter(|(_, place)| !is_overridden("harness", place, "command", &explicit.location));
+        let argv = explicit.to_argv()?;
         let harness = preset.map(|(harness, _)| harness);
         return Ok(TickCommand {
             default_probe: default_probe(&argv),
             argv,
             harness,
             reporting: ReportingSettings::default(),
-            overridden,
+            override_notes: overridden,
         });
     }
 
@@ -93,7 +95,7 @@ pub(super) fn resolve(
         extra_args: &[],
     };
 
-    let place = permissions.map_or(place, |at| at.place);
+    let place = permissions.map_or(place, |at| at.location);
     let build =
         |invocation: &PresetOptions<'_>| harness.argv(invocation).map_err(|error| place.error(error.to_string()));
     let default_probe = Some(harness.probe(invocation.program));
@@ -102,13 +104,13 @@ pub(super) fn resolve(
         check_extra_args(&extra, harness, &argv)?;
         argv = build(&PresetOptions { extra_args: extra.value, ..invocation })?;
     }
-    Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, overridden })
+    Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, override_notes: overridden })
 }
 
 fn parse_harness(at: &Located<'_, String>) -> Result<Harness, ConfigError> {
     Harness::from_name(at.value).ok_or_else(|| {
         let names: Vec<_> = Harness::ALL.iter().map(|harness| harness.name()).collect();
-        at.place
+        at.location
             .error_with_remark(format!("unknown harness `{}`", at.value), unknown_word_hint(at.value, &names))
             .into()
     })
@@ -134,11 +136,12 @@ pub fn validate_argument_name<'a>(key: &str, at: &Located<'a, String>) -> Result
     Ok(value)
 }
 
+/// Checks that the `program` setting is an absolute path or a bare name.
 fn validate_program<'a>(at: &Located<'a, String>) -> Result<&'a str, ConfigError> {
     let value = validate_argument_name("program", at)?;
     if !value.starts_with('/') && value.contains(['/', ' ']) {
         let message = "`program` must be an absolute path or a name in PATH";
-        return at.place.refuse_with(message, "`~` and variables are not expanded");
+        return at.location.refuse_with_remark(message, "`~` and variables are not expanded");
     }
     Ok(value)
 }
@@ -155,11 +158,11 @@ fn check_extra_args(extra: &Located<'_, Vec<String>>, harness: Harness, preset: 
             return extra.refuse("`extra_args` cannot contain a NUL");
         }
         if let Some(name) = flag_name(argument)
-            && !harness.lets_override(name)
-            && preset.iter().any(|own| flag_name(own) == Some(name))
+            && !harness.is_overridable_flag(name)
+            && preset.iter().any(|preset_argument| flag_name(preset_argument) == Some(name))
         {
             let message = format!("`extra_args` repeats `{name}`, which the preset already passes");
-            return extra.place.refuse_with(message, "remove it, or write the whole `command`");
+            return extra.location.refuse_with_remark(message, "remove it, or write the whole `command`");
         }
     }
     Ok(())

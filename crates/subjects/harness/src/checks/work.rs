@@ -1,7 +1,7 @@
 //! Validates a persona's `when`, `[progress]` and `[limits]`.
 
-use super::optional_command;
 use super::tick_command::TickCommand;
+use super::validate_optional_command;
 use crate::fragments::{LimitsFragment, PersonaFragment};
 use crate::settings::{DailyLimits, ProgressSettings, WorkSettings};
 use zeta_bft_settings::merged::{ConfigError, MergedTable};
@@ -16,7 +16,7 @@ pub(super) fn validate_settings(
     Ok(WorkSettings {
         limits: validate_limits(keys, |p| p.limits.as_ref())?,
         when: match keys.get(|p| &p.when) {
-            Some(at) => optional_command(at)?,
+            Some(at) => validate_optional_command(at)?,
             None => None,
         },
         progress: validate_progress(keys)?,
@@ -29,8 +29,8 @@ pub(super) fn validate_settings(
 /// Rejects the config keys `when` and `progress` for a persona without a `vendor`. Both name commands for the persona's
 /// own wrapper to run, and such a persona has no wrapper.
 pub fn refuse_wrapper_keys(keys: &MergedTable<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
-    let when_place = keys.get(|p| &p.when).map(|at| at.place);
-    let progress_place = keys.get(|p| &p.progress).map(|at| at.place);
+    let when_place = keys.get(|p| &p.when).map(|at| at.location);
+    let progress_place = keys.get(|p| &p.progress).map(|at| at.location);
 
     match when_place.or(progress_place) {
         Some(place) => place.refuse(format!("`when` and `progress` need a `vendor`, and {name} has none")),
@@ -43,7 +43,7 @@ pub fn validate_limits<'a, F>(
     parent: &'a MergedTable<F>,
     table: impl Fn(&'a F) -> Option<&'a LimitsFragment>,
 ) -> Result<DailyLimits, ConfigError> {
-    let table = parent.table(table);
+    let table = parent.subtable(table);
     let ticks = table.get(|limits| &limits.ticks_per_day);
     let tokens = table.get(|limits| &limits.tokens_per_day);
     let cost = table.get(|limits| &limits.cost_usd_per_day);
@@ -65,16 +65,17 @@ pub fn validate_limits<'a, F>(
     })
 }
 
+/// Validates the persona's `[progress]` table. `None` if there is no such table, or if its `command` is empty.
 fn validate_progress(keys: &MergedTable<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
     let Some(header) = keys.get(|p| &p.progress) else { return Ok(None) };
-    let table = keys.table(|p| Some(p.progress.as_ref()?.get_ref()));
+    let table = keys.subtable(|p| Some(p.progress.as_ref()?.get_ref()));
     let stalled_after = match table.get(|progress| &progress.stalled_after) {
         Some(at) if *at.value == 0 => return at.refuse("`stalled_after` must be at least 1"),
         at => at.map_or(STALLED_AFTER, |at| *at.value),
     };
     let Some(command) = table.get(|progress| &progress.command) else {
         let example = r#"for example, command = ["git", "for-each-ref", "refs/heads"]"#;
-        return header.place.refuse_with("`progress` has no `command`", example);
+        return header.location.refuse_with_remark("`progress` has no `command`", example);
     };
-    Ok(optional_command(command)?.map(|command| ProgressSettings { command, stalled_after }))
+    Ok(validate_optional_command(command)?.map(|command| ProgressSettings { command, stalled_after }))
 }

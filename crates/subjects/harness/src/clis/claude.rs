@@ -11,12 +11,12 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "claude",
     program: "claude",
     vendor: "anthropic",
-    headless: &["--print", "--output-format", "stream-json", "--verbose"],
+    headless_args: &["--print", "--output-format", "stream-json", "--verbose"],
     prompt_flag: "--",
     default_prompt: "<<autonomous-loop>>",
-    edit: Some(&["--permission-mode", "acceptEdits"]),
-    full: &["--permission-mode", "bypassPermissions"],
-    grants: &[
+    edit_args: Some(&["--permission-mode", "acceptEdits"]),
+    full_access_args: &["--permission-mode", "bypassPermissions"],
+    permission_grants: &[
         "acceptEdits",
         "bypassPermissions",
         "--permission-mode=auto",
@@ -25,7 +25,7 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         "--allowed-tools",
     ],
     format: Some(EventFormat::Claude),
-    layout: ErrorLayout::ReplacesAnswer,
+    error_layout: ErrorLayout::ReplacesAnswer,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
@@ -40,7 +40,7 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         // A damaged Claude binary starts its embedded Bun runtime instead, which prints Bun's help text.
         r"|^bun is a fast javascript runtime, package manager",
     )),
-    rules: rules![
+    wording_rules: rules![
         VendorDown: r"\boverloaded_error\b|\b529\b[ -~]*\boverloaded\b|\boverloaded\b[ -~]*\b529\b",
         VendorDown: r"\bapi error: 5\d\d\b|\bis experiencing high load\b|\bserver is temporarily limiting requests\b",
         Quota: r"\b(usage|session|weekly|opus|sonnet|5-hour) limit reached\b|\bcredit balance is too low\b",
@@ -68,14 +68,14 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         (OptionRole::Headless, &["-p", "--print", "--verbose"]),
         (OptionRole::Full, &["--dangerously-skip-permissions"]),
     ],
-    overridable: &[],
+    overridable_flags: &[],
     extra_directory: ExtraDirectory::Always("--add-dir"),
     // 2.1.270 reports the run's cost, and 2.1.290 the session's. 2.1.310 also itemises the run.
-    reports: UsageReporting { tokens: Some(UsageScope::Run), cost: Some(UsageScope::Session) },
+    usage_reporting: UsageReporting { tokens: Some(UsageScope::Run), cost: Some(UsageScope::Session) },
     budget_flag: Some("--max-budget-usd"),
     hook_flag: Some("--include-hook-events"),
     // claude needs this check, because it ignores a whole settings file that has one invalid value, and still runs.
-    validation: Some(&["--print", "--no-session-persistence"]),
+    validation_args: Some(&["--print", "--no-session-persistence"]),
     stops_at_denial: false,
     uses_login_shell: true,
     child_markers: &[
@@ -93,13 +93,13 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     ],
     files: CliFiles {
         user_dir: UserDir { name: ".claude", moved_by: DirOverride::Dir("CLAUDE_CONFIG_DIR") },
-        state: Some(".claude.json"),
+        state_file: Some(".claude.json"),
         settings: &["settings.json"],
         local_settings: &[".claude/settings.local.json"],
         project_settings: &[".claude/settings.json", ".mcp.json"],
         rules: None,
         project_rules: None,
-        managed: Some((
+        managed_rules: Some((
             &["/etc/claude-code/managed-settings.json"],
             RuleDirSpec { dir: "/etc/claude-code/managed-settings.d", extension: "json" },
         )),
@@ -110,37 +110,37 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         storage: &[
             SessionStorage {
                 variables: &["CLAUDE_CONFIG_DIR"],
-                default: ".claude",
-                sessions: &[
+                default_dir: ".claude",
+                session_patterns: &[
                     "projects/*/{id}.jsonl",
                     "projects/*/{id}",
                     "session-env/{id}",
                     "telemetry/1p_failed_events.{id}.*",
                 ],
-                projects: &["projects/*{dir}"],
+                project_patterns: &["projects/*{dir}"],
             },
             SessionStorage {
                 variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
-                default: "/tmp",
-                sessions: &["claude-*/*/{id}"],
-                projects: &["claude-*/*{dir}"],
+                default_dir: "/tmp",
+                session_patterns: &["claude-*/*/{id}"],
+                project_patterns: &["claude-*/*{dir}"],
             },
         ],
         short_flags: &['c', 'r'],
-        needs: &["--print", "-p"],
-        switch: Some("--no-session-persistence"),
-        switch_leaves_nothing: false,
-        given_id: SessionIdPolicy::WithPlainOutput,
+        required_args: &["--print", "-p"],
+        no_storage_flag: Some("--no-session-persistence"),
+        flag_leaves_no_files: false,
+        id_policy: SessionIdPolicy::WithPlainOutput,
     },
     login: LoginSpec {
-        start: Some(&["auth", "login"]),
+        start_args: Some(&["auth", "login"]),
         // An old release without `auth` rejects `--json`. Without that flag, it would take these words for a prompt.
-        status: Some(&["auth", "status", "--json"]),
+        status_args: Some(&["auth", "status", "--json"]),
         files: &[".credentials.json"],
         reads_dot_env: false,
         // https://github.com/anthropics/claude-code/issues/95236
-        lock: Some(".oauth_refresh.lock"),
-        end: Some(LOGIN_END),
+        refresh_lock: Some(".oauth_refresh.lock"),
+        expiry: Some(LOGIN_EXPIRY),
     },
     question: QuestionMode {
         flags: &["--safe-mode", "--tools=", "--strict-mcp-config", "--no-session-persistence"],
@@ -156,13 +156,13 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         update_switch: Some(("DISABLE_AUTOUPDATER", "1")),
         home_binary: None,
         companions: &[],
-        never_copied: &[".claude.json", ".credentials.json"],
+        credential_files: &[".claude.json", ".credentials.json"],
     },
 };
 
 /// claude 2.1.358 shows the same date in `auth status`.
-const LOGIN_END: LoginExpiry = LoginExpiry {
-    at_ms: |credentials| credentials["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64(),
+const LOGIN_EXPIRY: LoginExpiry = LoginExpiry {
+    read_expiry_ms: |credentials| credentials["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64(),
     // Other `CLAUDE_CODE_USE_` variables select no provider.
     overriding_variables: &[
         "ANTHROPIC_API_KEY",

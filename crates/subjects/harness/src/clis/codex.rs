@@ -16,12 +16,12 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "codex",
     program: "codex",
     vendor: "openai",
-    headless: &["exec", "--json", "--skip-git-repo-check"],
+    headless_args: &["exec", "--json", "--skip-git-repo-check"],
     prompt_flag: "--",
     default_prompt: HEALTH_PROMPT,
-    edit: Some(&["--sandbox", "workspace-write"]),
-    full: &["--sandbox", "danger-full-access"],
-    grants: &[
+    edit_args: Some(&["--sandbox", "workspace-write"]),
+    full_access_args: &["--sandbox", "danger-full-access"],
+    permission_grants: &[
         "workspace-write",
         "danger-full-access",
         "--full-auto",
@@ -30,12 +30,12 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         "--dangerously-bypass-approvals-and-sandbox",
     ],
     format: Some(EventFormat::Codex),
-    layout: ErrorLayout::Transcript,
+    error_layout: ErrorLayout::Transcript,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(r"^(error: )?you've hit your usage limit\."),
-    rules: rules![
+    wording_rules: rules![
         Quota: r"\byou'?ve hit your usage limit\b|\busage_limit_reached\b|\bworkspace is out of credits\b",
         Quota: r"\binsufficient_quota\b|\bexceeded your current quota\b|\brate_limit_exceeded\b",
         Quota: r"\bto use codex with your chatgpt plan\b",
@@ -65,12 +65,12 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         (OptionRole::Edit, &["--full-auto"]),
         (OptionRole::Full, &["--yolo", "--dangerously-bypass-approvals-and-sandbox"]),
     ],
-    overridable: &[],
+    overridable_flags: &[],
     extra_directory: ExtraDirectory::ToEdit("--add-dir"),
-    reports: UsageReporting { tokens: Some(UsageScope::Session), cost: None },
+    usage_reporting: UsageReporting { tokens: Some(UsageScope::Session), cost: None },
     budget_flag: None,
     hook_flag: None,
-    validation: None,
+    validation_args: None,
     stops_at_denial: false,
     uses_login_shell: true,
     child_markers: &[
@@ -83,13 +83,13 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     ],
     files: CliFiles {
         user_dir: UserDir { name: ".codex", moved_by: DirOverride::Dir("CODEX_HOME") },
-        state: None,
+        state_file: None,
         settings: &["config.toml", "hooks.json"],
         local_settings: &[],
         project_settings: &[".codex/config.toml", ".codex/hooks.json"],
         rules: Some(RuleDirSpec { dir: "rules", extension: "rules" }),
         project_rules: Some(RuleDirSpec { dir: ".codex/rules", extension: "rules" }),
-        managed: Some((
+        managed_rules: Some((
             &["/etc/codex/requirements.toml", "/etc/codex/managed_config.toml", "/etc/codex/config.toml"],
             RuleDirSpec { dir: "/etc/codex/rules", extension: "rules" },
         )),
@@ -99,24 +99,24 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     sessions: SessionHandling {
         storage: &[SessionStorage {
             variables: &["CODEX_HOME"],
-            default: ".codex",
-            sessions: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
-            projects: &[],
+            default_dir: ".codex",
+            session_patterns: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
+            project_patterns: &[],
         }],
         // codex resumes with a subcommand. Its `-c` sets an option.
         short_flags: &[],
-        needs: &["exec", "e"],
-        switch: Some("--ephemeral"),
-        switch_leaves_nothing: true,
-        given_id: SessionIdPolicy::Never,
+        required_args: &["exec", "e"],
+        no_storage_flag: Some("--ephemeral"),
+        flag_leaves_no_files: true,
+        id_policy: SessionIdPolicy::Never,
     },
     login: LoginSpec {
-        start: Some(&["login", "--device-auth"]),
-        status: Some(&["login", "status"]),
+        start_args: Some(&["login", "--device-auth"]),
+        status_args: Some(&["login", "status"]),
         files: &["auth.json", ".env"],
         reads_dot_env: false,
-        lock: None,
-        end: None,
+        refresh_lock: None,
+        expiry: None,
     },
     question: QuestionMode {
         // An automatic reviewer would approve writes beyond the sandbox, and the `notify` program gets the prompt.
@@ -142,7 +142,7 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         stdin_flag: None,
         isolation: QuestionIsolation::Flags,
     },
-    installation: InstallationSpec { update_switch: None, home_binary: None, companions: &[], never_copied: &[] },
+    installation: InstallationSpec { update_switch: None, home_binary: None, companions: &[], credential_files: &[] },
 };
 
 /// Whether this option of a tick's command selects the model or its provider, and so must be kept for a question.
@@ -154,21 +154,21 @@ fn selects_endpoint(flag: &str, value: &str) -> bool {
     }
 }
 
-fn question_extras(asking: &QuestionContext<'_>) -> QuestionExtras {
+fn question_extras(question: &QuestionContext<'_>) -> QuestionExtras {
     let arguments = vec![
-        format!("--cd={}", asking.directory.display()),
-        format!("--output-schema={}", asking.directory.join("schema.json").display()),
-        disable_mcp_option(asking),
+        format!("--cd={}", question.directory.display()),
+        format!("--output-schema={}", question.directory.join("schema.json").display()),
+        disable_mcp_option(question),
     ];
-    QuestionExtras { arguments, file: Some(("schema.json", asking.schema.to_owned())) }
+    QuestionExtras { arguments, file: Some(("schema.json", question.schema.to_owned())) }
 }
 
 /// Builds an option that disables each configured MCP server by name, because Codex cannot turn MCP off as a whole.
-fn disable_mcp_option(asking: &QuestionContext<'_>) -> String {
-    let profiles = asking.kept.iter().filter(|[flag, _]| matches!(*flag, "--profile" | "-p"));
+fn disable_mcp_option(question: &QuestionContext<'_>) -> String {
+    let profiles = question.kept_options.iter().filter(|[flag, _]| matches!(*flag, "--profile" | "-p"));
     let mut entries = BTreeSet::new();
     for file in profiles.map(|[_, name]| format!("{name}.config.toml")).chain(["config.toml".to_owned()]) {
-        let config: toml::Table = (asking.read_config)(&file).parse().unwrap_or_default();
+        let config: toml::Table = (question.read_config)(&file).parse().unwrap_or_default();
         let servers = config.get("mcp_servers").and_then(toml::Value::as_table).into_iter().flatten();
         entries.extend(servers.map(|(name, _)| format!("{}={{enabled=false}}", json!(name))));
     }

@@ -3,12 +3,12 @@
 use crate::OutputCapture;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use zeta_bft_core::protocol::runbook::question::{ModelQuestion, NONE};
+use zeta_bft_core::protocol::runbook::question::{ModelQuestion, NO_RUNBOOK_ANSWER};
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunbookChoice {
-    /// The name of one of the runbooks offered to the model, or [`NONE`].
+    /// The name of one of the runbooks offered to the model, or [`NO_RUNBOOK_ANSWER`].
     pub runbook: String,
     /// The model's explanation of its choice. This text is untrusted.
     pub why: String,
@@ -54,7 +54,7 @@ impl RunbookChoice {
         }
 
         let choice: Self = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-        if choice.runbook != NONE && question.runbooks.iter().all(|offer| offer.name != choice.runbook) {
+        if choice.runbook != NO_RUNBOOK_ANSWER && question.runbooks.iter().all(|offer| offer.name != choice.runbook) {
             return Err(format!("the chosen runbook was not offered: {}", choice.runbook));
         }
         Ok(choice)

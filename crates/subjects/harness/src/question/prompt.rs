@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
+use zeta_bft_core::protocol::runbook::question::{self as runbook, NO_RUNBOOK_ANSWER};
 use zeta_bft_core::protocol::runbook::to_json;
 
 const RUNBOOK_INSTRUCTIONS: &str = "A service on this machine has a fault. Choose the one runbook that the evidence below shows \
@@ -96,7 +96,8 @@ impl CliQuestion {
         let text = json!({ "type": "string" });
         match self {
             Self::Runbook { call, .. } => {
-                let names: Vec<_> = call.runbooks.iter().map(|offer| offer.name.as_str()).chain([NONE]).collect();
+                let names: Vec<_> =
+                    call.runbooks.iter().map(|offer| offer.name.as_str()).chain([NO_RUNBOOK_ANSWER]).collect();
                 strict_object_schema(&json!({ "runbook": { "type": "string", "enum": names }, "why": text }))
             }
             Self::Diagnosis { .. } => strict_object_schema(

@@ -5,7 +5,7 @@ use crate::adapter::listed_flags;
 
 /// The command that lists the flags of the CLI's headless mode.
 pub fn help_command(cli: Harness, program: &str) -> Vec<String> {
-    let subcommand = cli.adapter().headless.iter().copied().take_while(|word| !word.starts_with('-'));
+    let subcommand = cli.adapter().headless_args.iter().copied().take_while(|word| !word.starts_with('-'));
     [program].into_iter().chain(subcommand).chain(["--help"]).map(str::to_owned).collect()
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Classifier, Permissions, PresetOptions};
 use proptest::prelude::*;
 use serde_json::json;
-use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
+use zeta_bft_core::protocol::runbook::question::{self as runbook, NO_RUNBOOK_ANSWER};
 
 const VALID: &str = r#"{"runbook":"fix","why":"stale"}"#;
 
@@ -60,7 +60,7 @@ proptest! {
     #[test]
     fn only_an_offered_name_is_accepted_whatever_the_reason(runbook in "fix|none|(?i) ?fix.?|.*", why in ".*") {
         let parsed = RunbookChoice::parse(&json!({ "runbook": runbook, "why": why }).to_string(), &question());
-        let is_offered = ["fix", NONE].contains(&runbook.as_str());
+        let is_offered = ["fix", NO_RUNBOOK_ANSWER].contains(&runbook.as_str());
         prop_assert_eq!(parsed.ok(), is_offered.then_some(RunbookChoice { runbook, why }));
     }
 

@@ -26,7 +26,7 @@ impl Runs {
         let mut totals: SessionTotals = serde_json::from_str(&self.stored).unwrap();
         let own = totals.subtract_earlier_runs(
             RunSpending::from_capture(&capture),
-            self.cli.adapter().reports,
+            self.cli.adapter().usage_reporting,
             self.may_resume,
         );
         self.stored = serde_json::to_string(&totals).unwrap();

@@ -25,7 +25,7 @@ fn a_hang_after_an_uncaught_exception_is_broken_unless_that_names_an_outside_cau
         let stderr = format!("{REJECTION}{thrown}\n    at fEB (/$bunfs/root/claude:5948:78)\n");
         let report = read_with(preset(Claude), TimedOut, INIT, &stderr);
 
-        let reading = apply_probe_result(report.reading, VersionProbeResult::Starts);
+        let reading = apply_probe_result(report.classification, VersionProbeResult::Starts);
         assert_eq!((reading.fault, reading.reason), (Some(fault), reason), "{thrown}");
         assert_eq!(report.error_line.as_deref(), Some(thrown));
     }
@@ -40,7 +40,7 @@ fn any_other_silence_is_the_vendors() {
         (Codex, "", &format!("exec\n{THROWN}"), None),
     ] {
         let classifier = preset(cli);
-        let reading = read_with(classifier, TimedOut, stdout, stderr).reading;
+        let reading = read_with(classifier, TimedOut, stdout, stderr).classification;
         assert_eq!(apply_probe_result(reading, VersionProbeResult::Starts).reason, VendorSilent, "{stderr}");
 
         let mut capture = classifier.capture();
@@ -57,7 +57,7 @@ fn an_exception_after_which_the_model_went_on_does_not_explain_a_hang() {
     capture.push_stdout(format!("{INIT}{ANSWER}").as_bytes());
 
     let report = classifier.classify(&capture, TimedOut, Duration::from_hours(1), &now());
-    assert_eq!(apply_probe_result(report.reading, VersionProbeResult::Starts).reason, VendorSilent);
+    assert_eq!(apply_probe_result(report.classification, VersionProbeResult::Starts).reason, VendorSilent);
 }
 
 #[test]
@@ -90,6 +90,6 @@ fn an_operation_that_the_host_does_not_permit_needs_a_change_of_the_setup() {
     let error = "Error: failed to initialize in-process app-server client: Operation not permitted (os error 1)";
 
     let report = read_with(preset(Codex), Exited(1), "", &format!("{warning}\n{error}\n"));
-    assert_eq!((report.reading, report.error_line.as_deref()), (reading::environment(Setup), Some(error)));
+    assert_eq!((report.classification, report.error_line.as_deref()), (reading::environment(Setup), Some(error)));
     check(&[(Codex, Exited(1), "", &format!("{warning}\nError: bad state\n"), TickFailed)]);
 }

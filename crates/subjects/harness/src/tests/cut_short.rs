@@ -56,14 +56,14 @@ fn a_turn_that_gemini_ends_is_no_good_tick_unless_the_model_goes_on() {
     ] {
         let stop = json!({"type": "error", "severity": severity, "message": message});
         let report = read(Gemini, Exited(0), &lines(&[answer.clone(), stop.clone(), ended(status)]), "");
-        assert_eq!((report.reading, report.error_line.as_deref()), (expected, expected.fault.map(|_| message)));
+        assert_eq!((report.classification, report.error_line.as_deref()), (expected, expected.fault.map(|_| message)));
 
         let goes_on = lines(&[stop, answer.clone(), ended("success")]);
-        assert_eq!(read(Gemini, Exited(0), &goes_on, "").reading, GOOD, "{message}");
+        assert_eq!(read(Gemini, Exited(0), &goes_on, "").classification, GOOD, "{message}");
     }
 
     let unstreamed = json!({"response": "", "stats": {}, "warnings": ["Loop detected, stopping execution"]});
-    assert_eq!(read(Gemini, Exited(0), &lines(&[unstreamed]), "").reading, environment(TickHollow));
+    assert_eq!(read(Gemini, Exited(0), &lines(&[unstreamed]), "").classification, environment(TickHollow));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_killed_tick_was_working_if_its_model_or_a_tool_had_just_been() {
         let mut capture = captured(events);
         capture.record_activity_time(Duration::from_mins(minute));
         capture.record_activity_time(limit);
-        assert_eq!(claude().classify(&capture, TimedOut, limit, &now()).reading, expected, "{case}");
+        assert_eq!(claude().classify(&capture, TimedOut, limit, &now()).classification, expected, "{case}");
     }
 }
 
@@ -97,7 +97,7 @@ fn each_streamed_message_counts_once_and_has_no_reported_cost() {
 fn tokens_that_no_result_covers_are_charged_at_the_last_price() {
     let first = call("a", 100, 0);
     let second = call("b", 300, 0);
-    let price = captured(&[result("success", 100, 0.001)]).spending().price();
+    let price = captured(&[result("success", 100, 0.001)]).spending().average_token_price();
 
     for (case, events, price, expected) in [
         ("finished", vec![first.clone(), result("success", 100, 0.002)], price, 2000),
@@ -118,7 +118,7 @@ fn a_cache_read_weighs_a_tenth_in_a_price_and_in_a_charge() {
     let cached = json!({"type": "result", "subtype": "success", "total_cost_usd": 0.003, "usage": usage});
 
     for priced in [result("success", 100, 0.0003), cached] {
-        assert_eq!(killed.chargeable_micros(captured(&[priced]).spending().price(), None), 3000);
+        assert_eq!(killed.chargeable_micros(captured(&[priced]).spending().average_token_price(), None), 3000);
     }
 }
 
@@ -126,7 +126,7 @@ fn a_cache_read_weighs_a_tenth_in_a_price_and_in_a_charge() {
 fn a_run_ends_at_our_budget_only_if_it_has_spent_that() {
     let spent = captured(&[call("a", 100, 0), call("b", 100, 0), result("error_max_budget_usd", 100, 0.6)]).spending();
 
-    assert_eq!(spent.price(), TokenPrice::from_cost(600_000, 200.0));
+    assert_eq!(spent.average_token_price(), TokenPrice::from_cost(600_000, 200.0));
     assert_eq!([600_000, 600_001].map(|budget| spent.was_stopped_by_budget(budget)), [true, false]);
 }
 
@@ -140,7 +140,7 @@ fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
         (Qwen, "qwen", false),
     ] {
         let argv: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        assert_eq!(budget::addable_flag(cli, &argv).is_some(), expected, "{command}");
+        assert_eq!(budget::addable_budget_flag(cli, &argv).is_some(), expected, "{command}");
     }
 }
 
@@ -153,7 +153,7 @@ proptest::proptest! {
         let [once, twice] = [1, 2].map(|times| {
             let calls = messages.iter().flat_map(|(id, input, output)| vec![call(&id.to_string(), *input, *output); times]);
             let spent = captured(&[result("success", 1, cost)].into_iter().chain(calls).collect::<Vec<_>>()).spending();
-            (spent.chargeable_micros(spent.price(), Some(u64::MAX)), spent)
+            (spent.chargeable_micros(spent.average_token_price(), Some(u64::MAX)), spent)
         });
         proptest::prop_assert_eq!(once, twice);
     }

@@ -112,7 +112,7 @@ fn check_every_cli(cases: &[(&[Step], Reason)]) {
     for (cli, (steps, expected)) in STRUCTURED.iter().flat_map(|cli| cases.iter().map(move |case| (*cli, case))) {
         for ended in [Exited(0), TimedOut] {
             let report = read(cli, ended, &run(cli, steps), "");
-            assert_eq!(report.reading.reason, *expected, "{cli:?} {ended:?} {steps:?}: {:?}", report.error_line);
+            assert_eq!(report.classification.reason, *expected, "{cli:?} {ended:?} {steps:?}: {:?}", report.error_line);
             assert_eq!(report.error_line.is_none(), *expected == TickOk, "{cli:?} {steps:?}");
         }
     }
@@ -269,7 +269,7 @@ fn a_quota_or_login_error_on_stderr_overrides_a_success_result_without_an_answer
         ]);
     }
     let limit = json!({"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": NOW + 500}});
-    let reading = read(Claude, Exited(0), &(lines([limit]) + &run(Claude, &[])), "").reading;
+    let reading = read(Claude, Exited(0), &(lines([limit]) + &run(Claude, &[])), "").classification;
     assert_eq!((reading.reason, reading.resume_at), (Quota, Some(NOW + 500)));
 }
 
@@ -344,7 +344,7 @@ fn an_ineligible_gemini_account_is_not_told_to_log_in_again() {
         let report = read(Gemini, ended, "", stderr);
         let advice = login_advice(report.login_fault.unwrap());
         let line = zeta_bft_untrusted::safe_line(&report.error_line.unwrap());
-        assert_eq!(report.reading.reason, Auth);
+        assert_eq!(report.classification.reason, Auth);
         assert!(line.contains("a new login will not help") && line.ends_with(advice), "{line}");
         assert!(line.ends_with("harness = \"agy\"."), "{line}");
     }
@@ -451,7 +451,7 @@ fn a_required_mcp_server_that_fails_is_a_setup_fault_whatever_its_own_error() {
         let error = format!("Error: required MCP servers failed to initialize: db: MCP server failed: {detail}");
         for cli in Harness::ALL.iter().copied() {
             let report = read(cli, Exited(1), "", &error);
-            assert_eq!((report.reading.reason, report.error_line.as_ref()), (Setup, Some(&error)), "{cli:?}");
+            assert_eq!((report.classification.reason, report.error_line.as_ref()), (Setup, Some(&error)), "{cli:?}");
         }
         for cli in STRUCTURED {
             check(&[(cli, Exited(1), &failure(cli, &error), "", Setup)]);
@@ -465,7 +465,7 @@ fn a_cancellation_after_the_final_answer_is_harmless_if_the_cli_exits_zero() {
         let unfinished = lines(tool_events(cli, Runs));
         let finished = unfinished.clone() + &lines([message(cli, "Done.")]);
         let is_good = |work: &str, error, code| {
-            read(cli, Exited(code), &(work.to_owned() + &failure(cli, error)), "").reading.fault.is_none()
+            read(cli, Exited(code), &(work.to_owned() + &failure(cli, error)), "").classification.fault.is_none()
         };
 
         assert!(is_good(&finished, "context canceled", 0), "{cli:?}");
@@ -571,7 +571,7 @@ fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> Out
 fn a_command_has_run_unless_it_was_not_found_or_not_executable() {
     for cli in [Claude, Qwen, Codex, Gemini] {
         for (command, status, output, failure) in [
-            ("git commit -m work", 1, "", ToolFailureKind::Ran),
+            ("git commit -m work", 1, "", ToolFailureKind::RanAndFailed),
             ("./work.sh", 126, "", ToolFailureKind::NotStarted),
             ("cargo test", 127, "bash: cargo: command not found", ToolFailureKind::NotStarted),
         ] {
@@ -579,11 +579,11 @@ fn a_command_has_run_unless_it_was_not_found_or_not_executable() {
             let calls = capture.tool_use().shell;
             assert_eq!(
                 (calls.all_failed(), calls.any_ran()),
-                (true, failure == ToolFailureKind::Ran),
+                (true, failure == ToolFailureKind::RanAndFailed),
                 "{cli:?} {command}"
             );
 
-            let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output, it.failure));
+            let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output, it.kind));
             assert_eq!(call, Some((command, Some(status.into()), output, failure)), "{cli:?}");
         }
     }
@@ -596,12 +596,12 @@ fn a_call_without_an_exit_status_is_judged_by_its_tool_and_its_error() {
         ("Read", "PreToolUse:Read hook error: [sh ~/guard.sh]: no", ToolFailureKind::Denied),
         ("Bash", "This command requires approval", ToolFailureKind::Denied),
         ("Bash", "x is not a function", ToolFailureKind::NotStarted),
-        ("Bash", "Command timed out after 2m 0s", ToolFailureKind::Ran),
-        ("Read", "File does not exist.", ToolFailureKind::Ran),
-        ("WebFetch", "Request failed with status code 503", ToolFailureKind::Ran),
+        ("Bash", "Command timed out after 2m 0s", ToolFailureKind::RanAndFailed),
+        ("Read", "File does not exist.", ToolFailureKind::RanAndFailed),
+        ("WebFetch", "Request failed with status code 503", ToolFailureKind::RanAndFailed),
     ] {
         let capture = capture(Claude, &run(Claude, &[Fails(error)]).replace("Bash", tool));
-        assert_eq!(capture.failed_call().map(|call| call.failure), Some(failure), "{error}");
+        assert_eq!(capture.failed_call().map(|call| call.kind), Some(failure), "{error}");
     }
 }
 
@@ -630,7 +630,7 @@ fn a_command_that_a_rule_of_codex_forbids_is_found_in_its_log() {
 
     let call = capture.failed_call().unwrap();
     assert_eq!((&*call.argument, &*call.output), ("sh work.sh", "policy forbids commands starting with `sh`"));
-    assert!(capture.tool_use().all.none_ran() && call.failure == ToolFailureKind::Denied);
+    assert!(capture.tool_use().all.none_ran() && call.kind == ToolFailureKind::Denied);
 }
 
 /// The first error is from <https://github.com/openai/codex/issues/31746>.

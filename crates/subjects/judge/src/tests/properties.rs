@@ -50,13 +50,13 @@ fn every_verdict_keeps_the_rules() {
         for &event in events {
             let before = wrapper.clone();
             let Some(verdict) = wrapper.step(event) else { continue };
-            let has_failed = verdict.reading.fault.is_some();
+            let has_failed = verdict.classification.fault.is_some();
             let is_update = before.history.cli.as_ref().is_some_and(|cli| cli.is_update);
-            let is_unconfirmed = verdict.standing == FailureWeight::Unconfirmed;
+            let is_unconfirmed = verdict.weight == FailureWeight::Unconfirmed;
             let may_be_logging_in = |since_ms: u64| event == LoggedOut && wrapper.now_ms - since_ms < 45_000;
 
             let rules = [
-                ("a failure is never good", has_failed || run(event).reading.fault.is_none()),
+                ("a failure is never good", has_failed || run(event).classification.fault.is_none()),
                 ("a call that ran is good", !has_failed || !matches!(event, CallWorks | CommandFails)),
                 (
                     "a rollback needs a change",

@@ -48,43 +48,44 @@ enum ChangeKind {
 #[derive(Debug)]
 struct Difference {
     kind: ChangeKind,
-    what: String,
+    description: String,
     /// The steps that undo it.
-    way_back: Vec<String>,
+    undo_steps: Vec<String>,
     /// An error that contains one of these points at this change.
     clues: Vec<String>,
 }
 
 impl Difference {
-    fn new(kind: ChangeKind, what: String, way_back: String, clues: &[&str]) -> Self {
+    fn new(kind: ChangeKind, what: String, undo_step: String, clues: &[&str]) -> Self {
         let clues = clues.iter().map(|clue| (*clue).to_owned()).collect();
-        Self { kind, what, way_back: vec![way_back], clues }
+        Self { kind, description: what, undo_steps: vec![undo_step], clues }
     }
 
-    fn is_named_in(&self, error: &str) -> bool {
+    fn is_implicated_by(&self, error: &str) -> bool {
         self.clues.iter().any(|clue| error.contains(clue))
     }
 }
 
 impl ChangeSummary {
-    /// Compares two fingerprints. Returns `None` if nothing is known to differ. Set `unclean` if the node went down
-    /// without a clean shutdown between the two.
-    pub(crate) fn between(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Option<Self> {
-        Self::summarise(&differences(before, now, unclean), NO_RULE, |_| true)
+    /// Compares two fingerprints. Returns `None` if nothing is known to differ. `had_unclean_shutdown` says whether the
+    /// node went down without a clean shutdown between the two.
+    pub(crate) fn between(before: &Fingerprint, now: &Fingerprint, had_unclean_shutdown: bool) -> Option<Self> {
+        Self::summarise(&differences(before, now, had_unclean_shutdown), NO_RULE, |_| true)
     }
 
-    /// Describes `all` differences, and says how to undo those that pass `is_suspect` and can cause the fault of
-    /// `rule`. Returns `None` if `all` is empty.
-    fn summarise(all: &[Difference], rule: &str, is_suspect: impl Fn(&Difference) -> bool) -> Option<Self> {
-        if all.is_empty() {
+    /// Describes all `differences`, and says how to undo those that pass `is_suspect` and can cause the fault of
+    /// `rule`. Returns `None` if there are none.
+    fn summarise(differences: &[Difference], rule: &str, is_suspect: impl Fn(&Difference) -> bool) -> Option<Self> {
+        if differences.is_empty() {
             return None;
         }
 
-        let descriptions: Vec<_> = all.iter().map(|change| change.what.as_str()).collect();
-        let suspects: Vec<_> = all.iter().filter(|change| change.kind.may_cause(rule) && is_suspect(change)).collect();
+        let descriptions: Vec<_> = differences.iter().map(|change| change.description.as_str()).collect();
+        let suspects: Vec<_> =
+            differences.iter().filter(|change| change.kind.may_cause(rule) && is_suspect(change)).collect();
 
         let mut seen = BTreeSet::new();
-        let steps = suspects.iter().flat_map(|change| &change.way_back).filter(|step| seen.insert(*step));
+        let steps = suspects.iter().flat_map(|change| &change.undo_steps).filter(|step| seen.insert(*step));
         let way_back = steps.cloned().reduce(|steps, next| format!("{steps} {next}"));
 
         Some(Self {
@@ -108,81 +109,87 @@ impl ChangeSummary {
     }
 }
 
-/// Every known difference between two fingerprints. An `unclean` shutdown between them counts as one more.
-fn differences(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Vec<Difference> {
-    let mut all = HostFacts::differences(before.baseline_host_for(now), &now.host);
-    all.extend(software_differences(before, now));
+/// Every known difference between two fingerprints. An unclean shutdown between them counts as one more.
+fn differences(before: &Fingerprint, after: &Fingerprint, had_unclean_shutdown: bool) -> Vec<Difference> {
+    let mut differences = HostFacts::differences(before.baseline_host_for(after), &after.host);
+    differences.extend(software_differences(before, after));
 
-    if unclean {
+    if had_unclean_shutdown {
         let check = "Check the disk, and k3s's data directory for empty or damaged files.";
-        all.push(Difference::new(
+        differences.push(Difference::new(
             ChangeKind::Host,
             "the node went down without a clean shutdown".into(),
             check.into(),
             &[],
         ));
     }
-    all
+    differences
 }
 
-/// The differences in what is installed. On NixOS, one command undoes them all.
-fn software_differences(before: &Fingerprint, now: &Fingerprint) -> Vec<Difference> {
-    let kernel = known_and_different(before.kernel.as_ref(), now.kernel.as_ref());
-    let generation = known_and_different(before.generation.as_ref(), now.generation.as_ref())
+/// The differences in the NixOS generation, k3s's binary, the kernel and the files that k3s loads. If the generation
+/// changed, switching back to the old one is the undo step of them all.
+fn software_differences(before: &Fingerprint, after: &Fingerprint) -> Vec<Difference> {
+    let kernel = known_and_different(before.kernel.as_ref(), after.kernel.as_ref());
+    let generation = known_and_different(before.generation.as_ref(), after.generation.as_ref())
         .filter(|(old, new)| old.system != new.system);
-    let switch = generation.map(|(old, _)| {
+    let switch_step = generation.map(|(old, _)| {
         let reboot = if kernel.is_some() { " and reboot" } else { "" };
         format!("Run `{}`{reboot}.", old.switch_command())
     });
-    let undo = |step: String| switch.clone().unwrap_or(step);
+    let switch_or = |step: String| switch_step.clone().unwrap_or(step);
 
-    let mut all = Vec::new();
-    if let Some(((old, new), switch)) = generation.zip(switch.clone()) {
+    let mut differences = Vec::new();
+    if let Some(((old, new), switch_step)) = generation.zip(switch_step.clone()) {
         let numbers = old.number.zip(new.number).map(|(old, new)| format!(" from {old} to {new}"));
         let what = format!("the NixOS generation changed{}", numbers.unwrap_or_default());
-        all.push(Difference::new(ChangeKind::Setting, what, switch, &[]));
+        differences.push(Difference::new(ChangeKind::Setting, what, switch_step, &[]));
     }
 
     let reinstall = format!("Reinstall k3s {}.", before.version.as_deref().unwrap_or("in its previous version"));
-    if let Some(change) = binary_difference(before, now, undo(reinstall)) {
+    if let Some(change) = binary_difference(before, after, switch_or(reinstall)) {
         // Use the binary's steps for the generation too, so that the operator copies the datastore before switching.
-        if let Some(generation) = all.first_mut() {
-            generation.way_back.clone_from(&change.way_back);
+        if let Some(generation) = differences.first_mut() {
+            generation.undo_steps.clone_from(&change.undo_steps);
         }
-        all.push(change);
+        differences.push(change);
     }
 
     if let Some((old, new)) = kernel {
         let what = format!("the kernel changed from {old} to {new}");
-        all.push(Difference::new(ChangeKind::Kernel, what, undo(format!("Boot kernel {old}.")), &["kernel", "module"]));
+        differences.push(Difference::new(
+            ChangeKind::Kernel,
+            what,
+            switch_or(format!("Boot kernel {old}.")),
+            &["kernel", "module"],
+        ));
     }
 
-    let files = changed_files(before, now);
-    let edit = |what, clues: &[&str]| {
-        Difference::new(ChangeKind::Setting, what, undo("Undo the edit and restart k3s.".into()), clues)
+    let files = changed_files(before, after);
+    let edit_difference = |what, clues: &[&str]| {
+        Difference::new(ChangeKind::Setting, what, switch_or("Undo the edit and restart k3s.".into()), clues)
     };
-    let (named, counted) = files.split_at(files.len().min(MAX_FILES_NAMED));
-    all.extend(named.iter().map(|(path, verb)| edit(format!("{path} {verb}"), &[file_name(path)])));
-    if !counted.is_empty() {
-        let names: Vec<_> = counted.iter().map(|(path, _)| file_name(path)).collect();
-        all.push(edit(format!("{} more changed", counted.len()), &names));
+    let (named, unnamed) = files.split_at(files.len().min(MAX_FILES_NAMED));
+    differences.extend(named.iter().map(|(path, verb)| edit_difference(format!("{path} {verb}"), &[file_name(path)])));
+    if !unnamed.is_empty() {
+        let names: Vec<_> = unnamed.iter().map(|(path, _)| file_name(path)).collect();
+        differences.push(edit_difference(format!("{} more changed", unnamed.len()), &names));
     }
-    all
+    differences
 }
 
-/// How k3s's version, or else its binary, differs. After an upgrade to a new minor version, `way_back` gets steps that
+/// How k3s's version, or else its binary, differs. After an upgrade to a new minor version, `undo_step` gets steps that
 /// protect the datastore.
-fn binary_difference(before: &Fingerprint, now: &Fingerprint, way_back: String) -> Option<Difference> {
-    let Some((old, new)) = known_and_different(before.version.as_ref(), now.version.as_ref()) else {
-        known_and_different(before.binary.as_ref(), now.binary.as_ref())?;
-        return Some(Difference::new(ChangeKind::Binary, "the k3s binary changed".into(), way_back, &BINARY_CLUES));
+fn binary_difference(before: &Fingerprint, after: &Fingerprint, undo_step: String) -> Option<Difference> {
+    let Some((old, new)) = known_and_different(before.version.as_ref(), after.version.as_ref()) else {
+        known_and_different(before.binary.as_ref(), after.binary.as_ref())?;
+        return Some(Difference::new(ChangeKind::Binary, "the k3s binary changed".into(), undo_step, &BINARY_CLUES));
     };
 
     let mut change =
-        Difference::new(ChangeKind::Binary, format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
+        Difference::new(ChangeKind::Binary, format!("k3s changed from {old} to {new}"), undo_step, &BINARY_CLUES);
     if major_and_minor(old) < major_and_minor(new) {
-        change.way_back.insert(0, "On a server, copy server/db first.".into());
-        change.way_back.push("A server may also need a datastore backup from before the upgrade.".into());
+        change.undo_steps.insert(0, "On a server, copy server/db first.".into());
+        change.undo_steps.push("A server may also need a datastore backup from before the upgrade.".into());
     }
     Some(change)
 }
@@ -207,17 +214,18 @@ fn major_and_minor(version: &str) -> Vec<u32> {
     version.trim_start_matches('v').split('.').take(2).filter_map(|number| number.parse().ok()).collect()
 }
 
-/// The path of each file that differs, and what happened to it.
-fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<(String, &'static str)> {
-    let Some((old, new)) = before.files.as_ref().zip(now.files.as_ref()) else { return Vec::new() };
-    let same_key = before.key.is_some() && before.key == now.key;
+/// The path of each file that differs, and what happened to it. Contents are compared if both were hashed with the same
+/// key. Otherwise only the files' metadata is.
+fn changed_files(before: &Fingerprint, after: &Fingerprint) -> Vec<(String, &'static str)> {
+    let Some((old, new)) = before.files.as_ref().zip(after.files.as_ref()) else { return Vec::new() };
+    let has_same_hash_key = before.key.is_some() && before.key == after.key;
     let paths: BTreeSet<_> = old.keys().chain(new.keys()).collect();
 
     let mut changed = Vec::new();
     for path in paths {
         let verb = match (old.get(path), new.get(path)) {
             (Some(old), Some(new)) => {
-                let can_compare_content = same_key && old.content.is_some() && new.content.is_some();
+                let can_compare_content = has_same_hash_key && old.content.is_some() && new.content.is_some();
                 if can_compare_content && old.content != new.content {
                     "changed"
                 } else if !can_compare_content && old.stamp != new.stamp {
@@ -226,7 +234,8 @@ fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<(String, &'stat
                     continue;
                 }
             }
-            _ if before.covers_drop_ins != now.covers_drop_ins && is_drop_in(path) => continue,
+            // Only one of the fingerprints lists drop-ins, so the file's absence from the other means nothing.
+            _ if before.covers_drop_ins != after.covers_drop_ins && is_drop_in(path) => continue,
             (None, _) => "was added",
             (_, None) => "was removed",
         };

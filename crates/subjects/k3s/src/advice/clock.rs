@@ -7,9 +7,9 @@ use crate::settings::rules::RuleTable;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
-pub(crate) const KEY: &str = "clock";
+pub(crate) const WARNING_KEY: &str = "clock";
 /// An operator who ignores this rule gets no warning.
 pub const RULE: &str = "clock-unsynchronised-but-well";
 /// How long after boot the warning waits. The agents' first query may come before NTP's first answer, so this is long
@@ -29,8 +29,8 @@ pub(crate) fn warnings(sample: &Sample, table: &RuleTable) -> Option<Vec<Warning
 
     let text = "the clock is not synchronised, so k3s is not restarted to renew its certificates, and servers cannot \
                 take turns to restart";
-    let next_step = format!("To synchronise it, {}, or install chrony.", platform().sync_clock_advice());
-    Some(vec![warning::page(KEY, text, next_step)])
+    let next_step = format!("To synchronise it, {}, or install chrony.", current_platform().sync_clock_advice());
+    Some(vec![warning::paging(WARNING_KEY, text, next_step)])
 }
 
 #[cfg(test)]

@@ -32,16 +32,16 @@ pub const PROBLEM_CONDITIONS: [(&str, &str); 9] = [
     ("ContainerRuntimeUnhealthy", DETECTOR_ADVICE),
 ];
 
-/// The names of the conditions whose status is inconclusive. Their warnings are neither raised nor cleared.
+/// The names of the [`PROBLEM_CONDITIONS`] whose status is inconclusive. Their warnings are neither raised nor cleared.
 pub(crate) fn inconclusive_names(conditions: &[NodeCondition], is_starting: bool) -> Vec<String> {
-    let is_unknown = |condition: &&NodeCondition| match condition.status {
+    let is_inconclusive = |condition: &&NodeCondition| match condition.status {
         None => true,
         // Treat `NetworkUnavailable` as inconclusive while k3s is starting, because the CNI plugin starts after the
         // kubelet.
         Some(is_true) => is_true && is_starting && condition.kind == NETWORK_UNAVAILABLE,
     };
     let listed = PROBLEM_CONDITIONS.into_iter().filter_map(|(kind, _)| find_condition(conditions, kind));
-    listed.filter(is_unknown).map(|condition| condition.kind.clone()).collect()
+    listed.filter(is_inconclusive).map(|condition| condition.kind.clone()).collect()
 }
 
 /// One warning for each condition that reports a problem. `None` if no condition has a known status.
@@ -59,7 +59,7 @@ pub(crate) fn warnings(conditions: &[NodeCondition], is_starting: bool) -> Optio
         }
         let text = format!("the Node has the condition {kind}");
         let error = Some(condition.message.clone()).filter(|message| !message.is_empty());
-        warnings.push(Warning { error, ..warning::page(kind, text, next_step) });
+        warnings.push(Warning { error, ..warning::paging(kind, text, next_step) });
     }
     Some(warnings)
 }

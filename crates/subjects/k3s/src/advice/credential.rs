@@ -38,14 +38,14 @@ pub(crate) struct CredentialMonitor {
     config: K3sConfig,
     failure: Option<CredentialFailure>,
     /// Whether `failure` has lasted long enough to be reported.
-    is_confirmed: bool,
+    is_failure_confirmed: bool,
     /// Since when every sample has been answered with HTTP 403, not counting the time while k3s starts.
     forbidden_since: Option<Timestamp>,
     /// Whether this is a worker on which no credential has been installed. The NixOS module configures one on every
     /// node, and a worker can be judged without it.
     awaits_installation: bool,
     /// Consecutive samples in which a probe could not run.
-    unable_samples: u32,
+    samples_with_unable_probe: u32,
 }
 
 impl CredentialMonitor {
@@ -54,27 +54,34 @@ impl CredentialMonitor {
         Self {
             config: config.clone(),
             failure: None,
-            is_confirmed: false,
+            is_failure_confirmed: false,
             forbidden_since: None,
             awaits_installation,
-            unable_samples: 0,
+            samples_with_unable_probe: 0,
         }
     }
 
-    /// Records a sample. `loaded` is the client certificate's expiry, if any, or why the files cannot be loaded.
+    /// Updates from `sample` how the credential fails, whether that has lasted long enough to report, and for how many
+    /// samples a probe could not run. `loaded_expiry` is the client certificate's expiry, if any, or why the files
+    /// cannot be loaded.
     pub(crate) fn note_sample(
         &mut self,
         sample: &Sample,
         unit: Option<&UnitState>,
-        loaded: Result<Option<u64>, String>,
+        loaded_expiry: Result<Option<u64>, String>,
     ) {
-        self.awaits_installation = self.awaits_installation && loaded.is_err() && self.lacks_directory();
+        self.awaits_installation =
+            self.awaits_installation && loaded_expiry.is_err() && self.lacks_minted_certificate_directory();
 
-        let failure = match loaded {
-            _ if self.config.credential == ApiCredential::Nobody || self.awaits_installation => None,
-            Err(why) => Some(CredentialFailure::Unreadable(why)),
-            Ok(Some(end)) if end < sample.unix => Some(CredentialFailure::Expired(end)),
-            Ok(_) => self.refusal(sample),
+        let expects_credential = self.config.credential != ApiCredential::Nobody && !self.awaits_installation;
+        let failure = if expects_credential {
+            match loaded_expiry {
+                Err(why) => Some(CredentialFailure::Unreadable(why)),
+                Ok(Some(expiry)) if expiry < sample.unix => Some(CredentialFailure::Expired(expiry)),
+                Ok(_) => self.api_server_refusal(sample),
+            }
+        } else {
+            None
         };
 
         // An API server answers 403 until it has loaded its RBAC rules, however long after the start of k3s that is. A
@@ -82,33 +89,33 @@ impl CredentialMonitor {
         let is_starting = unit.is_none_or(|unit| unit.activity == Activity::Activating);
         let is_forbidden = matches!(sample.readiness_probe(), Some(Probe::Status { code: 403, .. })) && !is_starting;
         self.forbidden_since = if is_forbidden { self.forbidden_since.or(Some(sample.at)) } else { None };
-        let has_lasted =
+        let is_forbidden_past_grace =
             self.forbidden_since.is_some_and(|since| sample.at.saturating_since(since) >= self.config.grace);
 
         // Most failures need two samples, because one sample can catch a renewal that has replaced only one of two
         // files.
-        let has_started = sample.age.is_some_and(|age| age >= self.config.grace);
-        self.is_confirmed = match failure {
+        let is_past_grace = sample.age.is_some_and(|age| age >= self.config.grace);
+        self.is_failure_confirmed = match failure {
             None => false,
             Some(CredentialFailure::Expired(_)) => true,
-            Some(CredentialFailure::Forbidden) => self.is_confirmed || has_lasted,
-            Some(_) => self.is_confirmed || (self.failure.is_some() && has_started),
+            Some(CredentialFailure::Forbidden) => self.is_failure_confirmed || is_forbidden_past_grace,
+            Some(_) => self.is_failure_confirmed || (self.failure.is_some() && is_past_grace),
         };
         self.failure = failure;
 
         let is_unable = self.failure.is_none() && first_unable_probe(sample).is_some();
-        self.unable_samples = if is_unable { self.unable_samples.saturating_add(1) } else { 0 };
+        self.samples_with_unable_probe = if is_unable { self.samples_with_unable_probe.saturating_add(1) } else { 0 };
     }
 
     /// Whether the certificate is expected from `mint-credential`, and not even its directory exists.
-    fn lacks_directory(&self) -> bool {
+    fn lacks_minted_certificate_directory(&self) -> bool {
         let ApiCredential::Certificate { certificate, .. } = &self.config.credential else { return false };
         *certificate == CredentialHolder::Agents.certificate_path()
             && certificate.parent().is_some_and(|directory| !directory.exists())
     }
 
     /// How the API server refuses the credential. Without an answer, its last refusal stands.
-    fn refusal(&self, sample: &Sample) -> Option<CredentialFailure> {
+    fn api_server_refusal(&self, sample: &Sample) -> Option<CredentialFailure> {
         match sample.readiness_probe()? {
             Probe::Status { code: 401, .. } => Some(CredentialFailure::Rejected),
             Probe::Status { code: 403, .. } => Some(CredentialFailure::Forbidden),
@@ -126,34 +133,34 @@ impl CredentialMonitor {
     }
 
     /// The warning about the credential, if it fails. `None` while a failure is not confirmed.
-    pub(crate) fn credential_warnings(&self, node: Option<&str>) -> Option<Vec<Warning>> {
+    pub(crate) fn credential_warnings(&self, node_name: Option<&str>) -> Option<Vec<Warning>> {
         if self.awaits_installation {
             return Some(vec![Warning {
                 key: "agents".to_owned(),
                 text: "this worker has no k3s credential yet, so its Ready condition is not checked".into(),
-                next_step: CredentialHolder::Agents.mint_instructions(&self.config, node),
+                next_step: CredentialHolder::Agents.mint_instructions(&self.config, node_name),
                 page: false,
                 ..Warning::default()
             }]);
         }
 
         let Some(failure) = &self.failure else { return Some(Vec::new()) };
-        if !self.is_confirmed {
+        if !self.is_failure_confirmed {
             return None;
         }
 
         let (what, error) = match failure {
             CredentialFailure::Unreadable(why) => ("cannot be loaded".to_owned(), Some(why.clone())),
-            CredentialFailure::Expired(end) => (format!("expired at {}", rfc3339_s(*end)), None),
+            CredentialFailure::Expired(expiry) => (format!("expired at {}", rfc3339_s(*expiry)), None),
             CredentialFailure::Rejected => ("is rejected by the API server".to_owned(), None),
             CredentialFailure::Forbidden => ("lacks its rights (HTTP 403)".to_owned(), None),
         };
         let text = format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready");
-        Some(vec![Warning { error, ..warning::page("agents", text, self.next_step(failure, node)) }])
+        Some(vec![Warning { error, ..warning::paging("agents", text, self.next_step(failure, node_name)) }])
     }
 
     /// Tells the operator how to fix `failure` for the configured kind of credential.
-    fn next_step(&self, failure: &CredentialFailure, node: Option<&str>) -> String {
+    fn next_step(&self, failure: &CredentialFailure, node_name: Option<&str>) -> String {
         let config = &self.config;
         match (failure, &config.credential) {
             (CredentialFailure::Forbidden, _) => renewal::grant_instructions(),
@@ -168,31 +175,31 @@ impl CredentialMonitor {
             (CredentialFailure::Expired(_), _) if config.role == NodeRole::Server => {
                 renewal::RENEW_INSTRUCTIONS.to_owned()
             }
-            _ => CredentialHolder::Agents.mint_instructions(config, node),
+            _ => CredentialHolder::Agents.mint_instructions(config, node_name),
         }
     }
 
     /// The warning about a probe that cannot run for another reason than the credential. `None` until it has lasted.
     pub(crate) fn probe_warnings(&self, sample: &Sample) -> Option<Vec<Warning>> {
-        if self.unable_samples == 0 {
+        if self.samples_with_unable_probe == 0 {
             return Some(Vec::new());
         }
-        let Some((port, why)) = first_unable_probe(sample) else { return Some(Vec::new()) };
-        if self.unable_samples < self.config.failed_looks {
+        let Some((endpoint, why)) = first_unable_probe(sample) else { return Some(Vec::new()) };
+        if self.samples_with_unable_probe < self.config.failed_looks {
             return None;
         }
 
-        let text = format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired");
+        let text = format!("the agents cannot run the {endpoint} probe of k3s, so a hang would not be repaired");
         let next_step = "Fix what the error names. The agents must be able to read the `ca` file that the \
                          configuration gives for k3s, and to connect to loopback.";
-        Some(vec![Warning { error: Some(why.to_string()), ..warning::page(PROBES_KEY, text, next_step) }])
+        Some(vec![Warning { error: Some(why.to_string()), ..warning::paging(PROBES_KEY, text, next_step) }])
     }
 }
 
 /// The first probe that could not run, and why.
 fn first_unable_probe(sample: &Sample) -> Option<(EndpointWord, &ProbeError)> {
-    EndpointWord::all_results(sample).find_map(|(port, probe)| match probe {
-        Probe::Unable(why) => Some((port, why)),
+    EndpointWord::all_results(sample).find_map(|(endpoint, probe)| match probe {
+        Probe::Unable(why) => Some((endpoint, why)),
         _ => None,
     })
 }

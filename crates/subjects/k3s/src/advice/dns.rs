@@ -8,16 +8,16 @@ use crate::settings::rules::CLUSTER_DNS_RULE;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
-const KEY: &str = "dns";
+const WARNING_KEY: &str = "dns";
 const WARN_AFTER: Duration = Duration::from_mins(5);
 /// Failures add up until the query has passed for this long.
 const RECOVERY_TIME: Duration = Duration::from_secs(45);
 
 /// What a query may cross on its way to CoreDNS.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum DnsPath<'a> {
+pub(crate) enum DnsRoute<'a> {
     /// No other node is known.
     Local,
     /// `backend` is that of k3s's own flannel.
@@ -27,51 +27,52 @@ pub(crate) enum DnsPath<'a> {
 /// Tracks for how long the DNS query has failed or passed, to decide when to warn.
 #[derive(Debug, Default)]
 pub(crate) struct DnsMonitor {
-    sampled_at: Option<Timestamp>,
+    last_sampled_at: Option<Timestamp>,
     /// For how long the query has failed in this run of k3s.
-    failed: Duration,
-    passed: Duration,
+    failed_for: Duration,
+    passed_for: Duration,
 }
 
 impl DnsMonitor {
-    /// Records a sample's DNS query and returns the warnings, or `None` if it is too early to say. The caller stores
+    /// Records a sample's DNS query. Sets `is_down` and warns once failures add up to [`WARN_AFTER`], and clears it
+    /// once the query has passed for [`RECOVERY_TIME`]. Returns `None` if it is too early to say. The caller stores
     /// `is_down` on disk, so that a restart does not hide a warning.
     pub(crate) fn warnings(
         &mut self,
         sample: &Sample,
         reading: &DnsReading,
-        path: DnsPath<'_>,
+        path: DnsRoute<'_>,
         is_down: &mut bool,
     ) -> Option<Vec<Warning>> {
-        let previous_at = self.sampled_at.replace(sample.at).unwrap_or(sample.at);
+        let previous_at = self.last_sampled_at.replace(sample.at).unwrap_or(sample.at);
         let elapsed = sample.at.saturating_since(previous_at);
-        let age = sample.age?;
+        let k3s_uptime = sample.age?;
 
         let Err(failure) = reading.result? else {
-            self.passed += elapsed;
-            if self.passed >= RECOVERY_TIME {
-                self.failed = Duration::ZERO;
+            self.passed_for += elapsed;
+            if self.passed_for >= RECOVERY_TIME {
+                self.failed_for = Duration::ZERO;
                 *is_down = false;
             }
             return if *is_down { None } else { Some(Vec::new()) };
         };
 
-        self.passed = Duration::ZERO;
+        self.passed_for = Duration::ZERO;
         if !reading.has_ever_passed {
             return Some(Vec::new());
         }
-        self.failed = (self.failed + elapsed).min(age);
-        *is_down |= self.failed >= WARN_AFTER;
+        self.failed_for = (self.failed_for + elapsed).min(k3s_uptime);
+        *is_down |= self.failed_for >= WARN_AFTER;
         if *is_down { Some(vec![outage_warning(reading, failure, path)]) } else { None }
     }
 }
 
-fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsPath<'_>) -> Warning {
+fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsRoute<'_>) -> Warning {
     let traffic = match path {
-        DnsPath::Local => "traffic between this host and its pods",
-        DnsPath::BetweenNodes { backend: Some("vxlan") } => "UDP 8472 between nodes",
-        DnsPath::BetweenNodes { backend: Some("wireguard") } => "UDP 51820 and 51821 between nodes",
-        DnsPath::BetweenNodes { .. } => "the pods' traffic between nodes",
+        DnsRoute::Local => "traffic between this host and its pods",
+        DnsRoute::BetweenNodes { backend: Some("vxlan") } => "UDP 8472 between nodes",
+        DnsRoute::BetweenNodes { backend: Some("wireguard") } => "UDP 51820 and 51821 between nodes",
+        DnsRoute::BetweenNodes { .. } => "the pods' traffic between nodes",
     };
     let coredns = "CoreDNS (`kubectl -n kube-system get deploy coredns`)";
     let checks = match failure {
@@ -82,11 +83,11 @@ fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsPath<'_>) 
         }
     };
 
-    let address = reading.dns.address;
+    let address = reading.query.address;
     let text = format!("the cluster's DNS has failed from this node for over 5 min: a query to {address} {failure}");
     let next_step =
         format!("Check {checks}. If DNS works in pods, a NetworkPolicy may keep the host out. {}", how_to_turn_off());
-    warning::page(KEY, text, next_step)
+    warning::paging(WARNING_KEY, text, next_step)
 }
 
 /// Says that DNS is not watched, if the query fails and has never passed. This does not page, because nothing is known
@@ -97,8 +98,8 @@ pub(crate) fn never_answered_notice(reading: &DnsReading, has_cilium: bool) -> O
     }
 
     let failure = reading.result?.err()?;
-    let address = reading.dns.address;
-    let allow = |by_hand: &str| platform().allow_addresses_advice(by_hand.to_owned(), "k3s.dnsAllow");
+    let address = reading.query.address;
+    let allow = |by_hand: &str| current_platform().allow_addresses_advice(by_hand.to_owned(), "k3s.dnsAllow");
 
     let text = format!(
         "the cluster's DNS is not watched: it has never answered the agents, and a query to {address} {failure}"
@@ -114,7 +115,7 @@ pub(crate) fn never_answered_notice(reading: &DnsReading, has_cilium: bool) -> O
             "To open the pod network and {address} to the agents, {how}. If that is done, check DNS in a pod, and any NetworkPolicy."
         )
     };
-    Some(Warning { page: false, ..warning::page(KEY, text, format!("{advice} {}", how_to_turn_off())) })
+    Some(Warning { page: false, ..warning::paging(WARNING_KEY, text, format!("{advice} {}", how_to_turn_off())) })
 }
 
 fn how_to_turn_off() -> String {
@@ -123,7 +124,7 @@ fn how_to_turn_off() -> String {
 
 /// The latest result, for `explain`.
 pub(crate) fn describe_latest_query(reading: &DnsReading) -> Option<String> {
-    let address = reading.dns.address;
+    let address = reading.query.address;
     Some(match reading.result? {
         Ok(()) => format!("the cluster's DNS at {address} answers the host"),
         Err(failure) => format!("a query to the cluster's DNS at {address} {failure}"),
@@ -137,7 +138,11 @@ mod tests {
 
     fn reading(fails: bool) -> DnsReading {
         let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
-        DnsReading { dns, result: Some(if fails { Err(DnsFailure::TimedOut) } else { Ok(()) }), has_ever_passed: true }
+        DnsReading {
+            query: dns,
+            result: Some(if fails { Err(DnsFailure::TimedOut) } else { Ok(()) }),
+            has_ever_passed: true,
+        }
     }
 
     /// The seconds at which the warning begins or ends, in an hour of constructed samples.
@@ -149,7 +154,7 @@ mod tests {
         let is_change = |second: &u64| {
             let at = Timestamp::ZERO + Duration::from_secs(*second);
             let sample = Sample { at, age: age_at(*second).map(Duration::from_secs), ..Sample::default() };
-            let warnings = monitor.warnings(&sample, &reading_at(*second), DnsPath::Local, &mut is_down);
+            let warnings = monitor.warnings(&sample, &reading_at(*second), DnsRoute::Local, &mut is_down);
             warnings.is_some_and(|all| std::mem::replace(&mut count, all.len()) != count)
         };
         (0..3600).step_by(5).filter(is_change).collect()
@@ -183,12 +188,16 @@ mod tests {
 
     #[test]
     fn the_advice_begins_with_the_likely_cause_and_is_not_cut() {
-        let between_nodes = |backend| DnsPath::BetweenNodes { backend: Some(backend) };
+        let between_nodes = |backend| DnsRoute::BetweenNodes { backend: Some(backend) };
 
         for (failure, path, start) in [
             (DnsFailure::TimedOut, between_nodes("vxlan"), "Check that firewalls allow UDP 8472"),
             (DnsFailure::TimedOut, between_nodes("wireguard"), "Check that firewalls allow UDP 51820"),
-            (DnsFailure::TimedOut, DnsPath::Local, "Check that firewalls allow traffic between this host and its pods"),
+            (
+                DnsFailure::TimedOut,
+                DnsRoute::Local,
+                "Check that firewalls allow traffic between this host and its pods",
+            ),
             (DnsFailure::Refused, between_nodes("vxlan"), "Check that CoreDNS"),
         ] {
             let advice = outage_warning(&reading(true), failure, path).next_step;

@@ -4,14 +4,14 @@
 
 use super::warning;
 use crate::probes::pressure::{FillRate, ResourceLevel};
-use crate::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
+use crate::settings::discovery::eviction::usage::{EvictionResource, ResourceUsage};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::Warning;
 
-impl DiskResource {
+impl EvictionResource {
     fn format_amount(self, amount: u64) -> Sentence {
         match self {
             Self::Inodes => sentence![Figure::Count(amount), " inodes"],
@@ -30,56 +30,66 @@ impl ResourceLevel {
             None => Sentence::default(),
             Some(FillRate { per_hour: 0, over }) => sentence!["; it has not filled in the last ", span(over)],
             Some(FillRate { per_hour, over }) => {
-                let left = match self.usage.time_until_eviction(per_hour) {
-                    Some(left) if free > threshold => sentence![" and at that rate gets there in ", span(left)],
+                let time_left = match self.usage.time_until_eviction(per_hour) {
+                    Some(time_left) if free > threshold => {
+                        sentence![" and at that rate gets there in ", span(time_left)]
+                    }
                     _ => Sentence::default(),
                 };
-                sentence!["; it fills at ", resource.format_amount(per_hour), " per hour (last ", span(over), ")", left]
+                sentence![
+                    "; it fills at ",
+                    resource.format_amount(per_hour),
+                    " per hour (last ",
+                    span(over),
+                    ")",
+                    time_left
+                ]
             }
         };
 
-        let limit = match resource {
-            _ if !setting.is_empty() => {
-                sentence!["the kubelet evicts pods below ", resource.format_amount(*threshold), format!(" ({setting})")]
-            }
-            DiskResource::Pids => "no process can start at zero".into(),
-            _ => "the kernel swaps or kills processes at zero".into(),
+        let has_eviction_threshold = !setting.is_empty();
+        let limit_text: Sentence = if has_eviction_threshold {
+            sentence!["the kubelet evicts pods below ", resource.format_amount(*threshold), format!(" ({setting})")]
+        } else if matches!(resource, EvictionResource::Pids) {
+            "no process can start at zero".into()
+        } else {
+            "the kernel swaps or kills processes at zero".into()
         };
 
         let kind = if resource.is_disk() { "file system " } else { "" };
-        let share = Figure::Permille((*free as f64 * 1000.0 / (*capacity).max(1) as f64).round_ties_even() as u64);
+        let free_share = Figure::Permille((*free as f64 * 1000.0 / (*capacity).max(1) as f64).round_ties_even() as u64);
         sentence![
             format!("{kind}{place} has "),
             resource.format_amount(*free),
             " free (",
-            share,
+            free_share,
             "), and ",
-            limit,
+            limit_text,
             trend
         ]
     }
 
     /// The warning that this resource is running low. `stage` ends its key, so that each stage gets its own page.
-    fn warning(&self, stage: &str) -> Warning {
+    fn shortage_warning(&self, stage: &str) -> Warning {
         let ResourceUsage { place, resource, .. } = &self.usage;
         let next_step = match resource {
-            DiskResource::Bytes => "Find what grows with `du -xh -d 3`, and free space or enlarge the file system.",
-            DiskResource::Inodes => {
+            EvictionResource::Bytes => "Find what grows with `du -xh -d 3`, and free space or enlarge the file system.",
+            EvictionResource::Inodes => {
                 "Find the directory with many files with `du -x --inodes -d 3`, and move unneeded ones to another disk."
             }
-            DiskResource::Memory => {
+            EvictionResource::Memory => {
                 "Find the largest users with `systemd-cgtop -m` or `kubectl top pods -A`, and limit or move them."
             }
-            DiskResource::Pids => {
+            EvictionResource::Pids => {
                 "Find the process with the most threads or zombie children with `ps -eo nlwp,pid,ppid,stat,comm`. \
                 The kubelet's pod-max-pids limits each pod."
             }
         };
 
         let place = if resource.is_disk() { place.as_str() } else { "node" };
-        let more = if resource.is_disk() { " A restart will not help." } else { "" };
+        let restart_note = if resource.is_disk() { " A restart will not help." } else { "" };
         let key = format!("{place} {} {stage}", resource.as_str());
-        warning::page(key, self.describe(), format!("{next_step}{more}"))
+        warning::paging(key, self.describe(), format!("{next_step}{restart_note}"))
     }
 }
 
@@ -94,10 +104,10 @@ pub(crate) fn warnings(levels: &[ResourceLevel], sees_conditions: bool) -> Optio
             continue;
         }
 
-        warnings.push(level.warning("low"));
+        warnings.push(level.shortage_warning("low"));
         if level.usage.free < level.usage.threshold && !sees_conditions {
             let text = sentence!["the eviction threshold is crossed: ", level.describe()];
-            warnings.push(Warning { text, ..level.warning("evicting") });
+            warnings.push(Warning { text, ..level.shortage_warning("evicting") });
         }
     }
 

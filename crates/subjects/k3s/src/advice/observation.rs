@@ -13,7 +13,7 @@ const FACT_RULE: &str = "node-fact";
 const NEW_BINARY: &str = "new-binary";
 const SAME_BINARY: &str = "same-binary";
 /// How older agents, which leave that field empty, describe a new binary. Do not reword these with the messages.
-const RELEASED_NEW_BINARY: [&str; 2] = ["k3s changed from ", "the k3s binary changed"];
+const OLDER_NEW_BINARY_PHRASES: [&str; 2] = ["k3s changed from ", "the k3s binary changed"];
 
 /// One agent's latest finding about a subject, with the changes and facts that `explain` shows beside it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -58,10 +58,12 @@ impl Observation {
     }
 }
 
+/// Decodes the entry that carries a [`ChangeSummary`]. An older agent sends no flag for a new binary, so it is then
+/// inferred from the text.
 fn decode_changes(entry: &LookView) -> ChangeSummary {
     let has_new_binary = match &entry.held_back {
-        Some(binary) => binary == NEW_BINARY,
-        None => RELEASED_NEW_BINARY.iter().any(|words| entry.says.contains(words)),
+        Some(flag) => flag == NEW_BINARY,
+        None => OLDER_NEW_BINARY_PHRASES.iter().any(|phrase| entry.says.contains(phrase)),
     };
     ChangeSummary { what: entry.says.clone(), way_back: entry.seen.clone(), has_new_binary }
 }

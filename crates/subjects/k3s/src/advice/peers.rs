@@ -1,19 +1,20 @@
 //! Warns about another server, which may be unable to page for itself.
 
-use crate::probes::peers::{ClusterIdentity, INTERVAL, KnownPeers, PeerRound};
+use crate::probes::peers::{ClusterIdentity, KnownPeers, PeerRound, ROUND_INTERVAL};
 use crate::probes::sample::{Probe, describe_probe};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// How long another server must fail before a warning. This is longer than a reboot or an upgrade takes.
 const WARN_AFTER: Duration = Duration::from_mins(10);
 /// The most that one round adds to a wait. In a longer gap, this server was itself down or cut off.
-const MAX_GAP: Duration = INTERVAL.saturating_mul(2);
+const MAX_GAP: Duration = ROUND_INTERVAL.saturating_mul(2);
 
+/// What is wrong with another k3s server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PeerTrouble {
     Fails(Probe),
@@ -22,14 +23,17 @@ enum PeerTrouble {
 }
 
 impl PeerTrouble {
-    /// What is wrong with a server that gave `answer`, if anything. `own` is this server's cluster, if it is known.
-    fn from_answer(answer: &Result<ClusterIdentity, Probe>, own: Option<&ClusterIdentity>) -> Option<Self> {
+    /// What is wrong with a server that gave `answer`, if anything. `own_cluster` is this server's cluster, if it is
+    /// known.
+    fn from_answer(answer: &Result<ClusterIdentity, Probe>, own_cluster: Option<&ClusterIdentity>) -> Option<Self> {
         match answer {
-            Ok(other) if own.is_some_and(|own| own.uid != other.uid) => Some(Self::OtherCluster),
+            Ok(other) if own_cluster.is_some_and(|own_cluster| own_cluster.uid != other.uid) => {
+                Some(Self::OtherCluster)
+            }
             Ok(_) => None,
             Err(probe) if probe.fails() => Some(Self::Fails(probe.clone())),
             // Without a credential, every server denies the request.
-            Err(probe) if probe.answers() && own.is_none() => None,
+            Err(probe) if probe.answers() && own_cluster.is_none() => None,
             Err(probe) => Some(Self::Unverified(probe.clone())),
         }
     }
@@ -53,7 +57,7 @@ impl PeerTrouble {
                 let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
                 (
                     "has never answered the agents, so it is not watched",
-                    format!("Check its address in `others`. If it works, {}.", platform().allow_addresses_advice(by_hand, "tcpAllow")),
+                    format!("Check its address in `others`. If it works, {}.", current_platform().allow_addresses_advice(by_hand, "tcpAllow")),
                 )
             }
             Self::Unverified(_) => (
@@ -87,42 +91,43 @@ impl PeerTrouble {
 #[derive(Debug, Default)]
 pub(crate) struct PeerMonitor {
     /// For how long each trouble has lasted, by its key.
-    lasted: BTreeMap<String, Duration>,
-    asked_at: Option<Timestamp>,
+    trouble_durations: BTreeMap<String, Duration>,
+    last_round_at: Option<Timestamp>,
     /// The warnings of the last round. `None` before the first round.
-    pub(crate) checked: Option<CheckedWarnings>,
+    pub(crate) latest_warnings: Option<CheckedWarnings>,
 }
 
 impl PeerMonitor {
     pub(crate) fn new(has_peers: bool) -> Self {
-        Self { checked: (!has_peers).then(CheckedWarnings::default), ..Self::default() }
+        Self { latest_warnings: (!has_peers).then(CheckedWarnings::default), ..Self::default() }
     }
 
-    /// Updates `checked` from one round of queries to all servers. Ignores a round in which this server itself failed.
-    pub(crate) fn note_round(&mut self, at: Timestamp, round: &PeerRound, known: &KnownPeers) {
-        if round.own.as_ref().is_err_and(|own| own.fails() || !own.answers()) {
+    /// Adds one round of queries to the time for which each other server has been in trouble, and rebuilds the warnings
+    /// about those whose trouble has lasted long enough. Ignores a round in which this server itself failed.
+    pub(crate) fn note_round(&mut self, at: Timestamp, round: &PeerRound, known_peers: &KnownPeers) {
+        if round.own_cluster.as_ref().is_err_and(|own| own.fails() || !own.answers()) {
             return;
         }
 
-        let previous_at = self.asked_at.replace(at).unwrap_or(at);
+        let previous_at = self.last_round_at.replace(at).unwrap_or(at);
         let elapsed = at.saturating_since(previous_at).min(MAX_GAP);
-        let earlier = std::mem::take(&mut self.lasted);
-        let checked = self.checked.insert(CheckedWarnings::default());
+        let earlier_durations = std::mem::take(&mut self.trouble_durations);
+        let checked = self.latest_warnings.insert(CheckedWarnings::default());
 
         for (address, answer) in &round.others {
-            let Some(trouble) = PeerTrouble::from_answer(answer, round.own.as_ref().ok()) else { continue };
+            let Some(trouble) = PeerTrouble::from_answer(answer, round.own_cluster.as_ref().ok()) else { continue };
             // Only a good answer ends a page about this server.
             checked
                 .undecided
                 .extend([PeerTrouble::warning_key(*address, false), PeerTrouble::warning_key(*address, true)]);
 
-            let warning = trouble.warning(*address, known.answered.contains(address));
-            let lasted = earlier.get(&warning.key).map_or(Duration::ZERO, |lasted| *lasted + elapsed);
-            self.lasted.insert(warning.key.clone(), lasted);
+            let warning = trouble.warning(*address, known_peers.answered.contains(address));
+            let lasted = earlier_durations.get(&warning.key).map_or(Duration::ZERO, |lasted| *lasted + elapsed);
+            self.trouble_durations.insert(warning.key.clone(), lasted);
 
             // The Service may have been recreated between two requests of one round.
-            let wait = if trouble == PeerTrouble::OtherCluster { INTERVAL } else { WARN_AFTER };
-            if lasted >= wait {
+            let warn_after = if trouble == PeerTrouble::OtherCluster { ROUND_INTERVAL } else { WARN_AFTER };
+            if lasted >= warn_after {
                 checked.warnings.push(warning);
             }
         }

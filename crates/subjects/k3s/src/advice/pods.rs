@@ -20,7 +20,7 @@ mod splitter;
 mod status;
 mod warnings;
 
-pub(crate) use client::{describe_failing, may_list_events};
+pub(crate) use client::{describe_failing_pods, may_list_events};
 pub(crate) use sandboxes::SandboxHealth;
 pub(crate) use status::describe::PodDescription;
 pub use warnings::BURST_KEY;
@@ -136,21 +136,21 @@ pub struct PodReport {
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
     /// Whether a pod will count as failing if it stays as it is.
-    pub may_fail: bool,
+    pub has_upcoming_fault: bool,
     /// The number of this node's pods in the namespaces that are being watched right now.
-    pub watched: usize,
+    pub watched_pod_count: usize,
 }
 
 impl PodReport {
     /// The number of workloads with this fault. `None` if none was found but some pods cannot be read.
-    pub fn count_workloads(&self, fault: PodFault) -> Option<usize> {
+    pub fn count_failing_workloads(&self, fault: PodFault) -> Option<usize> {
         let count = self.failing.iter().filter(|failing| failing.pods.iter().any(|pod| pod.fault == fault)).count();
         if count == 0 && !self.is_complete { None } else { Some(count) }
     }
 
     fn remove_ignored(&mut self, settings: &PodSettings) {
-        self.failing.retain(|failing| !settings.ignores(&failing.workload));
-        self.undecided.retain(|workload| !settings.ignores(workload));
+        self.failing.retain(|failing| !settings.ignores_workload(&failing.workload));
+        self.undecided.retain(|workload| !settings.ignores_workload(workload));
     }
 
     /// Adds `pod` under its workload, and keeps both lists sorted.
@@ -161,15 +161,15 @@ impl PodReport {
         }
 
         let pods = &mut self.failing[index].pods;
-        let place = pods.partition_point(|other| (other.fault, &other.name) <= (pod.fault, &pod.name));
-        pods.insert(place, pod);
+        let position = pods.partition_point(|other| (other.fault, &other.name) <= (pod.fault, &pod.name));
+        pods.insert(position, pod);
     }
 
     /// Builds a report from the known pods of `namespaces`. `now` is Unix time in seconds.
     fn from_namespaces(namespaces: &[NamespaceCache], now: u64) -> Self {
         let mut report = Self::default();
         for namespace in namespaces {
-            namespace.add_to(&mut report, now);
+            namespace.add_to_report(&mut report, now);
         }
         report.is_complete = namespaces.iter().all(NamespaceCache::is_watched);
         report
@@ -206,7 +206,7 @@ impl PodWatcher {
         board.set(PageCause::Workload, None);
         board.set(PageCause::PodsUnreadable, (!self.settings.watches_any_namespace()).then(Vec::new));
         let reporting = async {
-            let mut pages = WorkloadPager::new(clock::now());
+            let mut pager = WorkloadPager::new(clock::now());
             loop {
                 tokio::time::sleep(REPORT_INTERVAL).await;
                 let mut report = PodReport::from_namespaces(&self.namespaces, clock::since_unix_epoch().as_secs());
@@ -216,26 +216,26 @@ impl PodWatcher {
                 if let Some(target) = target {
                     self.events.refresh(&target, &report).await;
                 }
-                self.events.add_to(&mut report, clock::since_unix_epoch().as_secs());
+                self.events.add_to_report(&mut report, clock::since_unix_epoch().as_secs());
                 report.remove_ignored(&self.settings);
 
                 let sandboxes = if self.settings.warns_of_sandboxes {
                     self.sandboxes.borrow().clone()
                 } else {
-                    SandboxHealth::Quiet
+                    SandboxHealth::NoFailures
                 };
 
-                board.set_unknown(PageCause::Workload, warnings::undecided_keys(&report, &sandboxes));
-                board.set(PageCause::Workload, pages.workload_warnings(&report, &sandboxes, clock::now()));
+                board.set_unchecked_keys(PageCause::Workload, warnings::undecided_keys(&report, &sandboxes));
+                board.set(PageCause::Workload, pager.workload_warnings(&report, &sandboxes, clock::now()));
                 board.set(PageCause::PodsUnreadable, warnings::unreadable_warnings(&report));
                 if self.settings.watches_any_namespace() {
                     publish(report);
                 }
             }
         };
-        let following =
+        let watching =
             join_all(self.namespaces.iter().map(|namespace| client::keep_pods_current(namespace, &self.target)));
-        tokio::join!(reporting, following);
+        tokio::join!(reporting, watching);
     }
 }
 

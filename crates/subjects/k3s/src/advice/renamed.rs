@@ -19,46 +19,49 @@ pub(crate) struct RenameMonitor {
 }
 
 impl RenameMonitor {
-    /// Warns about each `former` Node of this host that is not Ready. Returns `None` if the state of one is unknown.
+    /// Warns about each of this host's `former_nodes` that is not Ready. Returns `None` if the state of one is unknown.
     ///
-    /// `names` holds the names under which this host has registered. This adds `current`, and removes the name of a
-    /// Node that was deleted or belongs to another host.
+    /// Also adds `current_name` to the host's `registered_names`, and removes the name of a Node that was deleted or
+    /// belongs to another host.
     pub(crate) fn warnings(
         &mut self,
         now: Timestamp,
-        names: &mut BTreeSet<String>,
-        current: &str,
-        former: &[FormerNode],
+        registered_names: &mut BTreeSet<String>,
+        current_name: &str,
+        former_nodes: &[FormerNode],
     ) -> Option<Vec<Warning>> {
         let mut warnings = Vec::new();
-        let mut is_known = names.iter().all(|name| name == current || former.iter().any(|node| node.name == *name));
-        self.ready_since.retain(|name, _| former.iter().any(|node| node.name == *name && node.is_ready == Some(true)));
+        let mut are_all_known = registered_names
+            .iter()
+            .all(|name| name == current_name || former_nodes.iter().any(|node| node.name == *name));
+        self.ready_since
+            .retain(|name, _| former_nodes.iter().any(|node| node.name == *name && node.is_ready == Some(true)));
 
-        for FormerNode { name, answer, is_ready } in former {
-            let is_gone = match (answer, is_ready) {
+        for FormerNode { name, answer, is_ready } in former_nodes {
+            let should_forget = match (answer, is_ready) {
                 (Probe::Status { code: 404, .. }, _) => true,
                 (_, Some(true)) => {
                     let ready_since = *self.ready_since.entry(name.clone()).or_insert(now);
                     now.saturating_since(ready_since) >= TAKEN_OVER_AFTER
                 }
                 (_, Some(false)) => {
-                    warnings.push(former_node_warning(name, current));
+                    warnings.push(former_node_warning(name, current_name));
                     false
                 }
                 (_, None) => {
-                    is_known = false;
+                    are_all_known = false;
                     false
                 }
             };
-            if is_gone {
-                names.remove(name);
+            if should_forget {
+                registered_names.remove(name);
             }
         }
 
-        if names.len() < MAX_NAMES {
-            names.insert(current.to_owned());
+        if registered_names.len() < MAX_NAMES {
+            registered_names.insert(current_name.to_owned());
         }
-        is_known.then_some(warnings)
+        are_all_known.then_some(warnings)
     }
 }
 
@@ -73,7 +76,7 @@ fn former_node_warning(name: &str, current: &str) -> Warning {
         "To go back, set node-name to {name} and restart k3s. To keep the new name, first move any local volumes, \
          which are bound to the old one, and then run `kubectl delete node {name}`."
     );
-    warning::page(warning_key(name), text, next_step)
+    warning::paging(warning_key(name), text, next_step)
 }
 
 #[cfg(test)]

@@ -19,41 +19,41 @@ const WARN_AFTER: Duration = Duration::from_mins(5);
 const RULE: &str = "tunnel-broken";
 
 pub(crate) struct TunnelMonitor {
-    is_on: bool,
+    is_enabled: bool,
     /// For how long each tunnel has failed while the API answered.
     failed_for: BTreeMap<SocketAddr, Duration>,
     /// The time of the last sample, if the API answered then.
-    answered_at: Option<Timestamp>,
+    api_answered_at: Option<Timestamp>,
 }
 
 impl TunnelMonitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
         let is_on = config.role == NodeRole::Agent && config.ignored.iter().all(|name| name != RULE);
-        Self { is_on, failed_for: BTreeMap::new(), answered_at: None }
+        Self { is_enabled: is_on, failed_for: BTreeMap::new(), api_answered_at: None }
     }
 
     /// Records the next sample, and warns about each tunnel that has failed for long enough. Returns `None` if the log
     /// cannot tell, as when k3s has just started and its first attempts may still be under way.
     pub(crate) fn check(&mut self, sample: &Sample) -> Option<CheckedWarnings> {
         let mut checked = CheckedWarnings::default();
-        if !self.is_on {
+        if !self.is_enabled {
             return Some(checked);
         }
 
-        let answers = sample.api_query.as_ref().is_some_and(|query| query.answers() && !query.fails());
-        let elapsed = match self.answered_at {
-            Some(previous_at) if answers => sample.at.saturating_since(previous_at),
+        let is_api_answering = sample.api_query.as_ref().is_some_and(|query| query.answers() && !query.fails());
+        let elapsed = match self.api_answered_at {
+            Some(previous_at) if is_api_answering => sample.at.saturating_since(previous_at),
             _ => Duration::ZERO,
         };
-        self.answered_at = answers.then_some(sample.at);
+        self.api_answered_at = is_api_answering.then_some(sample.at);
 
         let failing = &sample.run_log()?.tunnels;
         let earlier = std::mem::take(&mut self.failed_for);
         for tunnel in failing {
-            let time = earlier.get(&tunnel.server).map_or(Duration::ZERO, |time| *time + elapsed);
-            self.failed_for.insert(tunnel.server, time);
+            let failed_for = earlier.get(&tunnel.server).map_or(Duration::ZERO, |failed_for| *failed_for + elapsed);
+            self.failed_for.insert(tunnel.server, failed_for);
 
-            if time.min(tunnel.lasted) >= WARN_AFTER {
+            if failed_for.min(tunnel.lasted) >= WARN_AFTER {
                 checked.warnings.push(tunnel_warning(tunnel));
             } else {
                 checked.undecided.push(tunnel.server.to_string());

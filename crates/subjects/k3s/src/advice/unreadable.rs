@@ -24,13 +24,13 @@ impl FactSource {
 /// Tracks since when each source has been unreadable.
 #[derive(Debug)]
 pub(crate) struct UnreadableSources {
-    wait: Duration,
-    since: BTreeMap<FactSource, Timestamp>,
+    warn_after: Duration,
+    failing_since: BTreeMap<FactSource, Timestamp>,
 }
 
 impl UnreadableSources {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { wait: grace.min(WARN_AFTER), since: BTreeMap::new() }
+        Self { warn_after: grace.min(WARN_AFTER), failing_since: BTreeMap::new() }
     }
 
     /// Records the sources that fail now, in `errors`. Returns a warning for each that has failed for long enough, and
@@ -40,14 +40,14 @@ impl UnreadableSources {
         now: Timestamp,
         errors: &BTreeMap<FactSource, String>,
     ) -> (Vec<Warning>, Vec<String>) {
-        self.since.retain(|source, _| errors.contains_key(source));
+        self.failing_since.retain(|source, _| errors.contains_key(source));
         let mut warnings = Vec::new();
         let mut undecided = Vec::new();
 
         for (source, error) in errors {
             let key = source.name().to_owned();
-            let failing_since = *self.since.entry(*source).or_insert(now);
-            if now.saturating_since(failing_since) < self.wait {
+            let failing_since = *self.failing_since.entry(*source).or_insert(now);
+            if now.saturating_since(failing_since) < self.warn_after {
                 undecided.push(key);
                 continue;
             }
@@ -55,7 +55,7 @@ impl UnreadableSources {
             let text = format!("{key} cannot be read, so some faults of k3s would go unnoticed");
             let next_step = "Fix what the error names. After a time-out, look for load on the CPU or the disk with \
                              `top` and `/proc/pressure`.";
-            warnings.push(Warning { error: Some(error.clone()), ..warning::page(key, text, next_step) });
+            warnings.push(Warning { error: Some(error.clone()), ..warning::paging(key, text, next_step) });
         }
         (warnings, undecided)
     }

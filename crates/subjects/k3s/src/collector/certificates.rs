@@ -12,7 +12,7 @@ use zeta_bft_host::files;
 /// Maximum certificates read from one file.
 const MAX_CERTIFICATES: usize = 32;
 /// Certificates that k3s needs to start, relative to its data directory.
-const NEEDED_AT_START: [&str; 5] = [
+const CERTIFICATES_NEEDED_AT_START: [&str; 5] = [
     "server/tls/serving-kube-apiserver.crt",
     "agent/server-ca.crt",
     "agent/client-ca.crt",
@@ -65,21 +65,22 @@ pub fn first_validity_period(pem: &[u8]) -> Option<Range<u64>> {
 /// Finds when the newest of k3s's certificates becomes valid. It reads them again only if they have changed.
 #[derive(Default)]
 pub(super) struct NotBeforeWatch {
-    stamp: Option<u64>,
-    start: Option<u64>,
+    files_stamp: Option<u64>,
+    latest_not_before: Option<u64>,
 }
 
 impl NotBeforeWatch {
-    /// The Unix time from which all of [`NEEDED_AT_START`] are valid. `None` if none can be read.
+    /// The Unix time from which all of [`CERTIFICATES_NEEDED_AT_START`] are valid. `None` if none can be read. The
+    /// files are parsed again only if their metadata has changed.
     pub(super) fn latest_not_before(&mut self, data_dir: &Path) -> Option<u64> {
-        let paths = NEEDED_AT_START.map(|name| data_dir.join(name));
+        let paths = CERTIFICATES_NEEDED_AT_START.map(|name| data_dir.join(name));
         let stamp = files::metadata_hash(paths.clone());
 
-        if self.stamp.replace(stamp) != Some(stamp) {
+        if self.files_stamp.replace(stamp) != Some(stamp) {
             let texts = paths.iter().filter_map(|path| files::read_regular(path, files::SMALL_FILE).ok());
-            self.start = texts.filter_map(|pem| Some(first_validity_period(&pem)?.start)).max();
+            self.latest_not_before = texts.filter_map(|pem| Some(first_validity_period(&pem)?.start)).max();
         }
-        self.start
+        self.latest_not_before
     }
 }
 

@@ -20,14 +20,14 @@ use zeta_bft_host::{clock, files};
 use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_keep_alive};
 use zeta_bft_untrusted as untrusted;
 
-const SOCKET: &str = "run/k3s/containerd/containerd.sock";
+const SOCKET_PATH: &str = "run/k3s/containerd/containerd.sock";
 /// The path of containerd's log, relative to k3s's data directory.
-const LOG: &str = "agent/containerd/containerd.log";
+const LOG_PATH: &str = "agent/containerd/containerd.log";
 /// How much of the log's end is read, in bytes.
 const LOG_TAIL_BYTES: u64 = 256 * 1024;
 /// The interval between keep-alive pings. It is long because containerd closes a connection that pings more often than
 /// every five minutes.
-const KEEP_ALIVE: Duration = Duration::from_hours(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Watches containerd during one run of k3s.
 pub(super) struct ContainerdWatch {
@@ -36,10 +36,10 @@ pub(super) struct ContainerdWatch {
     was_ready: bool,
     failing_since: Option<Timestamp>,
     log_reader: BlockingWorker<ContainerdLogReader, Option<LogScan>>,
-    data_dir: BlockingWorker<PathBuf, Vec<String>>,
+    layer_reader: BlockingWorker<PathBuf, Vec<String>>,
     /// The image layers to ask for: `None` until they are read, and empty once the check has passed.
-    layers: Option<Vec<String>>,
-    config: BlockingWorker<PathBuf, Option<String>>,
+    layers_to_check: Option<Vec<String>>,
+    config_reader: BlockingWorker<PathBuf, Option<String>>,
     /// The name of the pause image: `None` until containerd's configuration is read.
     pause_image: Option<Option<String>>,
 }
@@ -48,27 +48,29 @@ impl ContainerdWatch {
     /// Watches the containerd of the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
     pub(super) fn new(root: &Path, unit: &str, data_dir: &Path) -> Self {
         let run_link = root.join(format!("run/systemd/units/invocation:{unit}"));
-        let log_reader = ContainerdLogReader { log: data_dir.join(LOG), run_link, run_began: None, read: None };
+        let log_reader =
+            ContainerdLogReader { log_path: data_dir.join(LOG_PATH), run_link, k3s_started_at: None, last_scan: None };
         Self {
-            socket: root.join(SOCKET),
+            socket: root.join(SOCKET_PATH),
             channel: None,
             was_ready: false,
             failing_since: None,
             log_reader: BlockingWorker::new(log_reader),
-            data_dir: BlockingWorker::new(data_dir.to_owned()),
-            layers: None,
-            config: BlockingWorker::new(data_dir.to_owned()),
+            layer_reader: BlockingWorker::new(data_dir.to_owned()),
+            layers_to_check: None,
+            config_reader: BlockingWorker::new(data_dir.to_owned()),
             pause_image: None,
         }
     }
 
-    /// Probes containerd and returns its state. `None` if k3s has never started containerd on this node.
-    pub(super) async fn collect(&mut self, limit: Duration) -> Option<ContainerdFacts> {
-        let probed = tokio::time::timeout(limit, Box::pin(self.probe())).await;
+    /// Probes containerd and returns its state. If it answers, its snapshots and the pause image are checked too, and
+    /// otherwise its log is searched for the failure. `None` if k3s has never started containerd on this node.
+    pub(super) async fn collect(&mut self, timeout: Duration) -> Option<ContainerdFacts> {
+        let probed = tokio::time::timeout(timeout, Box::pin(self.probe())).await;
         let state = probed.unwrap_or(ContainerdState::TimedOut);
         let now = clock::now();
         if state == ContainerdState::Ready
-            && let Some(line) = self.snapshot_damage(limit).await
+            && let Some(line) = self.snapshot_damage(timeout).await
         {
             return Some(ContainerdFacts {
                 state: ContainerdState::NotReady(line.clone()),
@@ -84,44 +86,44 @@ impl ContainerdWatch {
         self.was_ready |= state == ContainerdState::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
 
-        let mut runtime =
+        let mut facts =
             ContainerdFacts { state, was_ready: self.was_ready, failing_for, failure: None, missing_pause_image: None };
-        if runtime.state == ContainerdState::Ready {
-            runtime.missing_pause_image = self.missing_pause_image(limit).await;
+        if facts.state == ContainerdState::Ready {
+            facts.missing_pause_image = self.missing_pause_image(timeout).await;
         } else {
-            match self.log_reader.run_with_timeout(limit, ContainerdLogReader::scan_log).await.flatten() {
-                Some(evidence) => runtime.failure = evidence.failure,
-                None if runtime.state == ContainerdState::Absent && !self.was_ready => return None,
+            match self.log_reader.run_with_timeout(timeout, ContainerdLogReader::scan_log).await.flatten() {
+                Some(scan) => facts.failure = scan.failure,
+                None if facts.state == ContainerdState::Absent && !self.was_ready => return None,
                 None => {}
             }
         }
-        Some(runtime)
+        Some(facts)
     }
 
     /// The name of the pause image, if containerd answers that it does not have it.
-    async fn missing_pause_image(&mut self, limit: Duration) -> Option<String> {
+    async fn missing_pause_image(&mut self, timeout: Duration) -> Option<String> {
         if self.pause_image.is_none() {
             self.pause_image =
-                self.config.run_with_timeout(limit, |data_dir| pause_image::read_image_name(data_dir)).await;
+                self.config_reader.run_with_timeout(timeout, |data_dir| pause_image::read_image_name(data_dir)).await;
         }
         let name = self.pause_image.as_ref()?.as_ref()?;
 
-        let asking = Box::pin(pause_image::is_missing(self.channel.as_ref()?, name));
-        let is_missing = tokio::time::timeout(limit, asking).await.ok()?;
+        let query = Box::pin(pause_image::is_missing(self.channel.as_ref()?, name));
+        let is_missing = tokio::time::timeout(timeout, query).await.ok()?;
         is_missing.then(|| untrusted::safe_line(name))
     }
 
-    /// Describes the damage if containerd's snapshotter has lost the image layers. Once this check has passed, it has
-    /// no layers left to ask for.
-    async fn snapshot_damage(&mut self, limit: Duration) -> Option<String> {
-        if self.layers.is_none() {
-            self.layers =
-                self.data_dir.run_with_timeout(limit, |data_dir| snapshots::read_oldest_layers(data_dir)).await;
+    /// Describes the damage if containerd's snapshotter has lost the image layers. If there is no damage, the list of
+    /// layers is emptied, so that later calls send no requests.
+    async fn snapshot_damage(&mut self, timeout: Duration) -> Option<String> {
+        if self.layers_to_check.is_none() {
+            self.layers_to_check =
+                self.layer_reader.run_with_timeout(timeout, |data_dir| snapshots::read_oldest_layers(data_dir)).await;
         }
-        let layers = self.layers.as_mut()?;
+        let layers = self.layers_to_check.as_mut()?;
 
-        let asking = Box::pin(snapshots::find_damage(self.channel.as_ref()?, layers));
-        let Some(error) = tokio::time::timeout(limit, asking).await.ok()? else {
+        let query = Box::pin(snapshots::find_damage(self.channel.as_ref()?, layers));
+        let Some(error) = tokio::time::timeout(timeout, query).await.ok()? else {
             layers.clear();
             return None;
         };
@@ -137,7 +139,7 @@ impl ContainerdWatch {
             return ContainerdState::Ready;
         }
 
-        let channel = match connect_with_keep_alive(&self.socket, KEEP_ALIVE).await {
+        let channel = match connect_with_keep_alive(&self.socket, KEEP_ALIVE_INTERVAL).await {
             Ok(connection) => connection.channel,
             Err(UnixConnectError::Absent { .. } | UnixConnectError::Handshake { .. }) => {
                 return ContainerdState::Absent;
@@ -179,39 +181,39 @@ struct LogScan {
 
 /// Reads containerd's log. That may block, so it runs in a [`BlockingWorker`].
 struct ContainerdLogReader {
-    log: PathBuf,
+    log_path: PathBuf,
     /// The path of the link that systemd creates when k3s starts and removes when it exits. The link's modification
     /// time gives k3s's start time.
     run_link: PathBuf,
-    run_began: Option<SystemTime>,
+    k3s_started_at: Option<SystemTime>,
     /// A cache of the last log scan: the log's inode and size, and the failure found, if any.
-    read: Option<((u64, u64), Option<ContainerdFailure>)>,
+    last_scan: Option<((u64, u64), Option<ContainerdFailure>)>,
 }
 
 impl ContainerdLogReader {
     /// Looks for a failure in containerd's log. `None` if the log is missing or unreadable.
     fn scan_log(&mut self) -> Option<LogScan> {
-        if self.run_began.is_none() {
-            self.run_began = std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
+        if self.k3s_started_at.is_none() {
+            self.k3s_started_at = std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
         }
 
-        let file = files::open_plain(&self.log).ok()?;
+        let file = files::open_no_follow(&self.log_path).ok()?;
         let metadata = file.metadata().ok()?;
-        let position = (metadata.ino(), metadata.len());
-        if self.read.as_ref().is_none_or(|(read, _)| *read != position) {
+        let inode_and_size = (metadata.ino(), metadata.len());
+        if self.last_scan.as_ref().is_none_or(|(scanned, _)| *scanned != inode_and_size) {
             let bytes = tail::read_last_lines(&file, LOG_TAIL_BYTES).ok()?;
             let mut scanner = ContainerdLogScanner::default();
             String::from_utf8_lossy(&bytes).lines().for_each(|line| scanner.scan_line(line));
-            self.read = Some((position, scanner.failure));
+            self.last_scan = Some((inode_and_size, scanner.failure));
         }
 
         // Ignore the failure if the log was last written before k3s started, because its cause may have been fixed
         // since.
-        let is_current = match self.run_began {
+        let is_current = match self.k3s_started_at {
             Some(began) => metadata.modified().is_ok_and(|written| written >= began),
             None => true,
         };
-        let failure = match &self.read {
+        let failure = match &self.last_scan {
             Some((_, failure)) if is_current => failure.clone(),
             _ => None,
         };
@@ -227,7 +229,7 @@ mod tests {
     async fn a_failure_counts_only_if_it_was_logged_during_this_run() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
-        let log = dir.path().join(LOG);
+        let log = dir.path().join(LOG_PATH);
         let collect = async || ContainerdWatch::new(root, "k3s.service", root).collect(Duration::from_secs(30)).await;
         assert_eq!(collect().await, None, "containerd has never run");
 

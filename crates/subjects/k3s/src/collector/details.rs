@@ -48,7 +48,7 @@ struct DetailsReader {
     pods: PodSettings,
     /// flannel's links, cached per invocation.
     flannel: Option<FlannelSetup>,
-    restart: RestartWatch,
+    restart_watch: RestartWatch,
     certificates: NotBeforeWatch,
     password_was_empty: bool,
     fingerprint: Fingerprint,
@@ -61,12 +61,12 @@ struct DetailsReader {
 impl DetailsReader {
     /// Returns a fingerprint of k3s's binary, configuration and host, for detecting changes. The files are hashed once
     /// per invocation of k3s, and on every call while k3s is not running.
-    fn fingerprint(&mut self, present: Option<InvocationId>) -> Fingerprint {
-        let run = present.map(|run| run.to_string());
+    fn refresh_fingerprint(&mut self, running_invocation: Option<InvocationId>) -> Fingerprint {
+        let run = running_invocation.map(|run| run.to_string());
         if run.is_none() || run != self.fingerprint.run {
             self.fingerprint = Fingerprint::read_for_unit(&self.root, &self.unit, &self.data_dir, run);
         }
-        self.fingerprint.read_host(&self.root, &self.data_dir);
+        self.fingerprint.refresh_host_facts(&self.root, &self.data_dir);
         self.fingerprint.clone()
     }
 
@@ -74,10 +74,10 @@ impl DetailsReader {
     /// unknown.
     fn measure_disks(&mut self) -> Result<Vec<ResourceUsage>, String> {
         let now = clock::now();
-        let unknown = KubeletArguments::default();
+        let default_arguments = KubeletArguments::default();
         self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= KUBELET_READ_INTERVAL);
 
-        let arguments = self.setup.setup().map_or(&unknown, |setup| &setup.kubelet_arguments);
+        let arguments = self.setup.setup().map_or(&default_arguments, |setup| &setup.kubelet_arguments);
         let read =
             || eviction::read_thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
         let (_, thresholds) = self.thresholds.get_or_insert_with(|| (now, read()));
@@ -94,83 +94,85 @@ impl DetailsReader {
         self.dns.clone().map(|(_, dns)| dns)
     }
 
-    /// Reads the details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`. `run` is
-    /// k3s's current or last invocation, and `present` is the current one, if k3s is running.
+    /// Reads the details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`.
+    /// `latest_invocation` is k3s's current or last one, and `running_invocation` is `None` while k3s is down.
     fn read_details(
         &mut self,
-        run: Option<InvocationId>,
-        present: Option<InvocationId>,
+        latest_invocation: Option<InvocationId>,
+        running_invocation: Option<InvocationId>,
         skipped_keys: &BTreeSet<String>,
     ) -> (RootDetails, Option<RunLog>) {
-        let mut facts = RootDetails { fingerprint: Some(self.fingerprint(present)), ..RootDetails::default() };
-        if std::mem::replace(&mut self.run, run) != run {
+        let mut details =
+            RootDetails { fingerprint: Some(self.refresh_fingerprint(running_invocation)), ..RootDetails::default() };
+        if std::mem::replace(&mut self.run, latest_invocation) != latest_invocation {
             self.flannel = None;
-            self.restart = RestartWatch::default();
+            self.restart_watch = RestartWatch::default();
             if let Some(log_file) = &mut self.log_file {
                 log_file.begin_run();
             }
         }
 
-        let refreshed = self.setup.refresh(&self.root, &self.unit, run);
+        // If the configuration was read anew, the eviction thresholds must be too.
+        let refreshed = self.setup.refresh(&self.root, &self.unit, latest_invocation);
         match &refreshed {
             Ok(true) => self.thresholds = None,
             Ok(false) => {}
-            Err(error) => facts.unseen.push(format!("k3s's own configuration: {error}")),
+            Err(error) => details.unseen.push(format!("k3s's own configuration: {error}")),
         }
-        facts.setup = self.setup.setup().cloned();
-        if let Some(setup) = &mut facts.setup
+        details.setup = self.setup.setup().cloned();
+        if let Some(setup) = &mut details.setup
             && is_same_directory(&setup.data_dir, &self.data_dir)
         {
             setup.data_dir.clone_from(&self.data_dir);
         }
         if refreshed.is_ok()
-            && let Some(setup) = &facts.setup
+            && let Some(setup) = &details.setup
         {
-            facts.restartable = self.restart.read(&self.root, &self.unit, setup, clock::now());
+            details.restartable = self.restart_watch.read_restart_facts(&self.root, &self.unit, setup, clock::now());
         }
-        facts.certificates_start = self.certificates.latest_not_before(&self.data_dir);
-        facts.mistakes = lint::find_mistakes(&self.root, &self.unit, skipped_keys);
+        details.certificates_start = self.certificates.latest_not_before(&self.data_dir);
+        details.mistakes = lint::find_mistakes(&self.root, &self.unit, skipped_keys);
 
         if self.flannel.is_none() {
-            let parent = facts.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
+            let parent = details.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
             self.flannel = FlannelSetup::read(&self.root, &self.unit, &self.data_dir, parent);
         }
-        facts.dns = self.cluster_dns();
-        facts.flannel.clone_from(&self.flannel);
-        facts.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
+        details.dns = self.cluster_dns();
+        details.flannel.clone_from(&self.flannel);
+        details.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
 
         match self.measure_disks() {
-            Ok(disks) => facts.disks = Some(disks),
-            Err(why) => facts.unseen.push(format!("the kubelet's eviction thresholds: {why}")),
+            Ok(disks) => details.disks = Some(disks),
+            Err(why) => details.unseen.push(format!("the kubelet's eviction thresholds: {why}")),
         }
         if let Some((_, Ok(thresholds))) = &self.thresholds {
-            facts.memory_and_pids = eviction::measure_host(&self.root, thresholds);
+            details.memory_and_pids = eviction::measure_host(&self.root, thresholds);
         }
-        if facts.setup.as_ref().is_none_or(|setup| !setup.server) {
-            facts.servers = read_server_addresses(&self.data_dir);
+        if details.setup.as_ref().is_none_or(|setup| !setup.server) {
+            details.servers = read_server_addresses(&self.data_dir);
         }
 
         // k3s neither reads nor removes the tombstone file once its etcd is turned off.
-        let may_run_etcd = facts.setup.as_ref().is_none_or(|setup| !setup.etcd.is_disabled);
-        facts.has_tombstone = may_run_etcd && self.data_dir.join(TOMBSTONE).exists();
+        let may_run_etcd = details.setup.as_ref().is_none_or(|setup| !setup.etcd.is_disabled);
+        details.has_tombstone = may_run_etcd && self.data_dir.join(TOMBSTONE).exists();
 
         let mut file_log = None;
-        if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
+        if let Some(path) = details.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
             self.log_file.take_if(|file| file.path() != path);
             let log_file = self.log_file.get_or_insert_with(|| LogFileFollower::new(path.clone(), self.pods.clone()));
-            match log_file.read_new_lines(uptime()) {
+            match log_file.read_new_lines(host_uptime()) {
                 Ok(log) => file_log = Some(log),
-                Err(error) => facts.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
+                Err(error) => details.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
             }
         }
 
         // Report the password file as empty only after two checks in a row, because a single check may catch k3s while
         // it writes the file.
         let is_empty = std::fs::metadata(self.root.join(&NODE_PASSWORD[1..])).is_ok_and(|file| file.len() == 0);
-        facts.empty_password = self.password_was_empty && is_empty;
+        details.empty_password = self.password_was_empty && is_empty;
         self.password_was_empty = is_empty;
 
-        (facts, file_log)
+        (details, file_log)
     }
 }
 
@@ -182,12 +184,12 @@ fn is_same_directory(one: &Path, other: &Path) -> bool {
 
 /// The metadata of journald's `system.journal` files, used to detect new entries.
 fn journal_stamps(root: &Path) -> Vec<FileStamp> {
-    let places = ["run/log/journal", "var/log/journal"].map(|place| std::fs::read_dir(root.join(place)));
-    let machines = places.into_iter().flatten().flatten().flatten();
-    machines.filter_map(|machine| FileStamp::read(&machine.path().join("system.journal")).ok()).collect()
+    let directories = ["run/log/journal", "var/log/journal"].map(|directory| std::fs::read_dir(root.join(directory)));
+    let machine_directories = directories.into_iter().flatten().flatten().flatten();
+    machine_directories.filter_map(|machine| FileStamp::read(&machine.path().join("system.journal")).ok()).collect()
 }
 
-fn uptime() -> Duration {
+fn host_uptime() -> Duration {
     clock::now().saturating_since(Timestamp::ZERO)
 }
 
@@ -195,7 +197,7 @@ fn uptime() -> Duration {
 pub(super) struct DetailsWatch {
     root: PathBuf,
     unit: String,
-    disk: BlockingWorker<DetailsReader, (RootDetails, Option<RunLog>)>,
+    details_reader: BlockingWorker<DetailsReader, (RootDetails, Option<RunLog>)>,
     /// The containerd probe. It is recreated whenever k3s restarts.
     containerd: Option<ContainerdWatch>,
     pause_pull: PausePullWatch,
@@ -205,30 +207,30 @@ pub(super) struct DetailsWatch {
     /// The current invocation of k3s or, if k3s is not running, the last one.
     run: Option<InvocationId>,
     tally: ErrorTally,
-    cursor: Option<String>,
-    polled: Option<Timestamp>,
-    journal_files: BlockingWorker<PathBuf, Vec<FileStamp>>,
+    journal_cursor: Option<String>,
+    journal_polled_at: Option<Timestamp>,
+    journal_stamp_reader: BlockingWorker<PathBuf, Vec<FileStamp>>,
     /// The metadata of the journal's files just before the last read, used to detect new entries.
     journal_stamps: Vec<FileStamp>,
     journal_error: Option<String>,
     /// The uptime at which the journal was last known to be readable.
-    readable_at: Duration,
+    journal_readable_at: Duration,
 }
 
 impl DetailsWatch {
-    /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests. `report` is the
+    /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests. `report_path` is the
     /// path of the collector's report.
-    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report: &Path, pods: PodSettings) -> Self {
+    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report_path: &Path, pods: PodSettings) -> Self {
         let disk = DetailsReader {
             root: root.clone(),
             unit: unit.to_owned(),
             data_dir,
             run: None,
-            setup: SetupCache::load_for_report(report),
+            setup: SetupCache::load_for_report(report_path),
             log_file: None,
             pods: pods.clone(),
             flannel: None,
-            restart: RestartWatch::default(),
+            restart_watch: RestartWatch::default(),
             certificates: NotBeforeWatch::default(),
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
@@ -239,26 +241,26 @@ impl DetailsWatch {
         let disk = BlockingWorker::new(disk);
 
         Self {
-            journal_files: BlockingWorker::new(root.clone()),
+            journal_stamp_reader: BlockingWorker::new(root.clone()),
             journal_stamps: Vec::new(),
             root,
             unit,
-            disk,
+            details_reader: disk,
             containerd: None,
             pause_pull: PausePullWatch::default(),
             has_tombstone: false,
             run: None,
             tally: ErrorTally::new(pods),
-            cursor: None,
-            polled: None,
+            journal_cursor: None,
+            journal_polled_at: None,
             journal_error: None,
-            readable_at: Duration::ZERO,
+            journal_readable_at: Duration::ZERO,
         }
     }
 
     /// Makes the next [`Self::collect`] read the journal.
-    pub(super) const fn force_next_poll(&mut self) {
-        self.polled = None;
+    pub(super) const fn force_journal_poll(&mut self) {
+        self.journal_polled_at = None;
     }
 
     /// Discards the collected error lines and containerd state if `run` is a new invocation of k3s.
@@ -266,8 +268,8 @@ impl DetailsWatch {
         if run.is_some() && run != self.run {
             self.run = run;
             self.tally.begin_run();
-            self.cursor = None;
-            self.polled = None;
+            self.journal_cursor = None;
+            self.journal_polled_at = None;
             self.containerd = None;
         }
     }
@@ -276,23 +278,26 @@ impl DetailsWatch {
     /// failing.
     pub(super) async fn collect(
         &mut self,
-        present: Option<InvocationId>,
+        running_invocation: Option<InvocationId>,
         journal: Option<&mut JournalReader>,
-        limit: Duration,
+        timeout: Duration,
     ) -> RootDetails {
-        self.note_invocation(present);
+        self.note_invocation(running_invocation);
         let now = clock::now();
         let has_journal = journal.is_some();
         if let Some(journal) = journal
-            && self.is_poll_due(now, limit).await
+            && self.is_journal_poll_due(now, timeout).await
         {
-            self.polled = Some(now);
-            self.journal_error = self.poll_journal(journal, limit).await.err();
+            self.journal_polled_at = Some(now);
+            self.journal_error = self.poll_journal(journal, timeout).await.err();
         }
 
         let run = self.run;
         let skipped_keys = self.tally.skipped_keys.clone();
-        let read = self.disk.run_with_timeout(limit, move |disk| disk.read_details(run, present, &skipped_keys)).await;
+        let read = self
+            .details_reader
+            .run_with_timeout(timeout, move |disk| disk.read_details(run, running_invocation, &skipped_keys))
+            .await;
         if let Some((details, _)) = &read {
             self.has_tombstone = details.has_tombstone;
         }
@@ -305,9 +310,9 @@ impl DetailsWatch {
 
         // Errors do not age while the journal cannot be read, or their faults would seem to end.
         if has_journal && self.journal_error.is_none() {
-            self.readable_at = uptime();
+            self.journal_readable_at = host_uptime();
         }
-        details.log = file_log.unwrap_or_else(|| self.tally.summary(self.readable_at));
+        details.log = file_log.unwrap_or_else(|| self.tally.summary(self.journal_readable_at));
         details.log.errors.retain(|error| error.age < FORGET_AFTER);
         if let Some(fingerprint) = &mut details.fingerprint {
             fingerprint.version.clone_from(&details.log.version);
@@ -315,7 +320,7 @@ impl DetailsWatch {
 
         if let Some(setup) = details.setup.as_ref().filter(|setup| setup.starts_containerd) {
             let new_watch = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
-            details.runtime = self.containerd.get_or_insert_with(new_watch).collect(limit).await;
+            details.runtime = self.containerd.get_or_insert_with(new_watch).collect(timeout).await;
         }
         if let Some(runtime) = &mut details.runtime {
             self.pause_pull.clear_unless_pull_failed(runtime, &details.log);
@@ -326,30 +331,31 @@ impl DetailsWatch {
 
     /// Whether to read the journal now. Reads are less frequent while the journal's files are unchanged, because
     /// running journalctl is the collector's largest cost.
-    async fn is_poll_due(&mut self, now: Timestamp, limit: Duration) -> bool {
-        let waited = self.polled.map_or(Duration::MAX, |at| now.saturating_since(at));
+    async fn is_journal_poll_due(&mut self, now: Timestamp, timeout: Duration) -> bool {
+        let waited = self.journal_polled_at.map_or(Duration::MAX, |at| now.saturating_since(at));
         if waited < POLL_INTERVAL {
             return false;
         }
 
-        let stamps = self.journal_files.run_with_timeout(limit, |root| journal_stamps(root)).await.unwrap_or_default();
+        let stamps =
+            self.journal_stamp_reader.run_with_timeout(timeout, |root| journal_stamps(root)).await.unwrap_or_default();
         let is_quiet = !stamps.is_empty() && stamps == self.journal_stamps && self.journal_error.is_none();
         self.journal_stamps = stamps;
         !is_quiet || waited >= QUIET_POLL_INTERVAL
     }
 
     /// Reads the journal's new entries, and counts those of k3s's current or last invocation in the tally.
-    async fn poll_journal(&mut self, journal: &mut JournalReader, limit: Duration) -> Result<(), String> {
-        let new = journal.entries_after(&self.unit, self.cursor.clone(), limit).await?;
-        self.cursor = new.cursor;
+    async fn poll_journal(&mut self, journal: &mut JournalReader, timeout: Duration) -> Result<(), String> {
+        let new = journal.entries_after(&self.unit, self.journal_cursor.clone(), timeout).await?;
+        self.journal_cursor = new.cursor;
         // If the collector started after k3s had exited, take the invocation id from the newest journal entry.
         self.run = self.run.or_else(|| new.entries.iter().rev().find_map(|entry| entry.run));
 
-        let now = uptime();
-        let unix = clock::since_unix_epoch();
+        let since_boot = host_uptime();
+        let unix_now = clock::since_unix_epoch();
         for entry in new.entries.iter().filter(|entry| entry.run.is_some() && entry.run == self.run) {
-            let age = entry.time.map_or(Duration::ZERO, |time| unix.saturating_sub(time));
-            self.tally.add_line(&entry.line, now.saturating_sub(age), entry.pid);
+            let age = entry.time.map_or(Duration::ZERO, |time| unix_now.saturating_sub(time));
+            self.tally.add_line(&entry.line, since_boot.saturating_sub(age), entry.pid);
         }
         Ok(())
     }
@@ -371,9 +377,9 @@ mod tests {
             &root.path().join("k3s.json"),
             PodSettings::default(),
         );
-        watch.polled = Some(Timestamp::ZERO);
+        watch.journal_polled_at = Some(Timestamp::ZERO);
         let mut is_due = async |second| {
-            watch.is_poll_due(Timestamp::ZERO + Duration::from_secs(second), Duration::from_secs(30)).await
+            watch.is_journal_poll_due(Timestamp::ZERO + Duration::from_secs(second), Duration::from_secs(30)).await
         };
         assert!(is_due(15).await, "no file was found");
         for content in ["one", "one more"] {

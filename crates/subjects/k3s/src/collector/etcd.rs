@@ -3,7 +3,7 @@
 use super::etcd_files::{EtcdMembership, EtcdSurvey};
 use super::worker::BlockingWorker;
 use crate::settings::discovery::EtcdOptions;
-use crate::settings::rules::{ETCD_DAMAGED_RULE, find_damage_rule};
+use crate::settings::rules::{ETCD_DAMAGED_RULE, find_datastore_damage_rule};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -20,17 +20,17 @@ pub(super) struct EtcdWatch {
     worker: BlockingWorker<Option<EtcdMembership>, EtcdSurvey>,
     survey: Option<EtcdSurvey>,
     /// When k3s was last seen down since the damage. `None` if there is no damage.
-    down_at: Option<Timestamp>,
+    last_down_with_damage: Option<Timestamp>,
 }
 
 impl EtcdWatch {
     pub(super) fn new(data_dir: PathBuf) -> Self {
-        Self { data_dir, worker: BlockingWorker::new(None), survey: None, down_at: None }
+        Self { data_dir, worker: BlockingWorker::new(None), survey: None, last_down_with_damage: None }
     }
 
     /// The last survey, for a report while k3s runs. It is discarded once k3s has run for [`SURVEY_LIFETIME`].
     pub(super) fn survey_while_running(&mut self) -> Option<EtcdSurvey> {
-        if self.down_at.is_some_and(|at| clock::now().saturating_since(at) > SURVEY_LIFETIME) {
+        if self.last_down_with_damage.is_some_and(|at| clock::now().saturating_since(at) > SURVEY_LIFETIME) {
             *self = Self::new(self.data_dir.clone());
         }
         self.survey.clone()
@@ -42,10 +42,12 @@ impl EtcdWatch {
         exit_line: Option<&str>,
         options: EtcdOptions,
     ) -> Option<EtcdSurvey> {
-        if self.down_at.is_none() && exit_line.and_then(find_damage_rule) != Some(ETCD_DAMAGED_RULE) {
+        if self.last_down_with_damage.is_none()
+            && exit_line.and_then(find_datastore_damage_rule) != Some(ETCD_DAMAGED_RULE)
+        {
             return None;
         }
-        self.down_at = Some(clock::now());
+        self.last_down_with_damage = Some(clock::now());
 
         let data_dir = self.data_dir.clone();
         let survey = move |cached: &mut Option<EtcdMembership>| {

@@ -16,13 +16,13 @@ use zeta_bft_host::permissions::shell_quote_path;
 
 /// Only this directory shows that etcd has run. k3s writes `server/db/etcd/name` whatever its datastore is.
 const MEMBER_DIRECTORY: &str = "server/db/etcd/member";
-const DATABASE: &str = "server/db/etcd/member/snap/db";
+const DATABASE_PATH: &str = "server/db/etcd/member/snap/db";
 /// Bytes that are searched at once.
 const CHUNK_BYTES: u64 = 256 * 1024;
 /// Bytes that are searched again with the next chunk. A match is shorter than this.
 const OVERLAP_BYTES: usize = 512;
 /// How much of the database [`read_member_urls`] searches. The limit spares the disk, which a running etcd needs too.
-const MAX_LISTED_BYTES: u64 = 256 * 1024 * 1024;
+const MAX_SEARCHED_BYTES: u64 = 256 * 1024 * 1024;
 /// A member's first address, as JSON. In a `.snap` file that JSON is inside a string.
 const PEER_URL_PATTERN: &str = r#"peerURLs\\?":\[\\?"(https?://[0-9A-Za-z.:\[\]_-]{1,260})\\?""#;
 /// Where the advice unpacks a compressed snapshot. Only root can read that directory.
@@ -41,7 +41,7 @@ impl EtcdMembership {
     /// Counts the members that the database, the write-ahead log and raft's snapshots name. The database names every
     /// member, and so do the other two together, so one damaged file hides none.
     pub(crate) fn read(data_dir: &Path) -> Self {
-        match read_first_peer_urls(&data_dir.join(MEMBER_DIRECTORY)).map(|urls| urls.len()) {
+        match read_first_two_peer_urls(&data_dir.join(MEMBER_DIRECTORY)).map(|urls| urls.len()) {
             Ok(0) | Err(_) => Self::Unknown,
             Ok(1) => Self::Sole,
             Ok(_) => Self::Shared,
@@ -51,20 +51,21 @@ impl EtcdMembership {
 
 /// The peer URLs in etcd's database, whether or not etcd runs. Free pages can still name a removed member.
 pub fn read_member_urls(data_dir: &Path) -> io::Result<Vec<String>> {
-    let database = files::open_plain(&data_dir.join(DATABASE))?;
+    let database = files::open_no_follow(&data_dir.join(DATABASE_PATH))?;
     let mut urls = BTreeSet::new();
-    collect_peer_urls(database.take(MAX_LISTED_BYTES), &mut urls, usize::MAX)?;
+    collect_peer_urls(database.take(MAX_SEARCHED_BYTES), &mut urls, usize::MAX)?;
     Ok(urls.into_iter().collect())
 }
 
-/// Whether a running server is the only one of its cluster. `None` if it has no datastore yet.
+/// Whether a running server is the only one of its cluster. `None` if it has no datastore yet. An etcd database that is
+/// too large to search counts as shared.
 pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<bool> {
     if options.joins || options.is_external {
         return Some(false);
     }
 
-    match data_dir.join(DATABASE).metadata() {
-        Ok(database) if database.size() > MAX_LISTED_BYTES => Some(false),
+    match data_dir.join(DATABASE_PATH).metadata() {
+        Ok(database) if database.size() > MAX_SEARCHED_BYTES => Some(false),
         Ok(_) => Some(read_member_urls(data_dir).is_ok_and(|members| members.len() == 1)),
         Err(_) if data_dir.join(MEMBER_DIRECTORY).exists() => None,
         // A server that uses SQLite is always alone.
@@ -74,7 +75,7 @@ pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<b
 }
 
 /// Finds the peer URLs in the `snap` and `wal` files of etcd's `member` directory. It stops once it has found two.
-fn read_first_peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
+fn read_first_two_peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
     let mut urls = BTreeSet::new();
 
     for entry in member.join("snap").read_dir()?.chain(member.join("wal").read_dir()?) {
@@ -84,16 +85,16 @@ fn read_first_peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
             continue;
         }
 
-        collect_peer_urls(files::open_plain(&path)?, &mut urls, 2)?;
+        collect_peer_urls(files::open_no_follow(&path)?, &mut urls, 2)?;
     }
     Ok(urls)
 }
 
-/// Adds the peer URLs in `file` to `urls`, until there are `enough`.
-fn collect_peer_urls(mut file: impl Read, urls: &mut BTreeSet<String>, enough: usize) -> io::Result<()> {
+/// Adds the peer URLs in `file` to `urls`, until there are `max_urls`.
+fn collect_peer_urls(mut file: impl Read, urls: &mut BTreeSet<String>, max_urls: usize) -> io::Result<()> {
     let pattern = Regex::new(PEER_URL_PATTERN).expect("a fixed, valid pattern");
     let mut bytes = Vec::new();
-    while urls.len() < enough && file.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
+    while urls.len() < max_urls && file.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
         urls.extend(pattern.captures_iter(&bytes).map(|found| String::from_utf8_lossy(&found[1]).into_owned()));
         bytes.drain(..bytes.len().saturating_sub(OVERLAP_BYTES));
     }
@@ -117,7 +118,7 @@ pub struct EtcdSnapshot {
 }
 
 impl EtcdSnapshot {
-    pub(crate) fn date(&self) -> String {
+    pub(crate) fn taken_at_rfc3339(&self) -> String {
         zeta_bft_host::dates::rfc3339_s(self.taken)
     }
 }
@@ -142,7 +143,7 @@ impl EtcdSurvey {
 /// The time and path of the newest complete snapshot. k3s names one `NAME-NODE-TIME`, with `.zip` if it is compressed.
 /// The time in the name is used, because copying a file changes its modification time.
 fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
-    let dated = |entry: std::fs::DirEntry| {
+    let time_and_path = |entry: std::fs::DirEntry| {
         let metadata = entry.metadata().ok()?;
         if !metadata.is_file() || metadata.size() == 0 {
             return None;
@@ -152,7 +153,7 @@ fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
         let (_, time) = name.trim_end_matches(".zip").rsplit_once('-')?;
         Some((time.parse::<u32>().ok()?.into(), entry.path()))
     };
-    directory.read_dir().ok()?.flatten().filter_map(dated).max()
+    directory.read_dir().ok()?.flatten().filter_map(time_and_path).max()
 }
 
 /// The shell command that resets the cluster to `snapshot`.

@@ -17,7 +17,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zeta_bft_host::files::{is_blank, open_plain, read_regular};
+use zeta_bft_host::files::{is_empty_or_zeroed, open_no_follow, read_regular};
 
 /// Maximum entries read from k3s's `agent` directory.
 const MAX_ENTRIES: usize = 1024;
@@ -68,22 +68,22 @@ impl FileFacts {
         Self { unseen: vec![why], ..Self::default() }
     }
 
-    pub(crate) fn timed_out(limit: Duration) -> Self {
-        Self::unavailable(format!("reading files timed out after {limit:?}; check the disk"))
+    pub(crate) fn timed_out(timeout: Duration) -> Self {
+        Self::unavailable(format!("reading files timed out after {timeout:?}; check the disk"))
     }
 }
 
 /// Checks k3s's files, and caches certificates whose files have not changed.
 pub struct K3sFileChecker {
     settings: K3sSettings,
-    read: BTreeMap<PathBuf, (FileStamp, Vec<Certificate>)>,
+    certificate_cache: BTreeMap<PathBuf, (FileStamp, Vec<Certificate>)>,
     /// The files that were empty in the previous check; `None` if that check could not read the directory.
-    empty_before: Option<BTreeSet<PathBuf>>,
+    previously_empty_files: Option<BTreeSet<PathBuf>>,
 }
 
 impl K3sFileChecker {
     pub fn new(settings: &K3sSettings) -> Self {
-        Self { settings: settings.clone(), read: BTreeMap::new(), empty_before: None }
+        Self { settings: settings.clone(), certificate_cache: BTreeMap::new(), previously_empty_files: None }
     }
 
     /// Checks k3s's file systems, keys and certificates once. This does blocking I/O.
@@ -91,40 +91,46 @@ impl K3sFileChecker {
         let mut facts = FileFacts::default();
         self.measure_mounts(&mut facts);
 
-        let mut files: BTreeSet<PathBuf> = self.settings.certificates.iter().cloned().collect();
-        let before = self.empty_before.take();
+        let mut certificate_files: BTreeSet<PathBuf> = self.settings.certificates.iter().cloned().collect();
+        let previously_empty = self.previously_empty_files.take();
         match list_keys_and_certificates(&self.settings.agent_folder) {
             Ok(found) => {
                 let mut empty = BTreeSet::new();
                 for (path, size) in found {
-                    if size == 0 || open_plain(&path).is_ok_and(is_blank) {
+                    if size == 0 || open_no_follow(&path).is_ok_and(is_empty_or_zeroed) {
                         empty.insert(path);
                     } else if path.extension() == Some(OsStr::new("crt")) {
-                        files.insert(path);
+                        certificate_files.insert(path);
                     }
                 }
 
                 // Report only files that were also empty in the previous check. k3s creates a file before filling it,
                 // so a single check may catch it mid-write.
-                facts.empty_files = before.iter().flat_map(|before| empty.intersection(before)).cloned().collect();
-                facts.keys_seen = before.is_some();
-                self.empty_before = Some(empty);
+                facts.empty_files = previously_empty
+                    .iter()
+                    .flat_map(|previously_empty| empty.intersection(previously_empty))
+                    .cloned()
+                    .collect();
+                facts.keys_seen = previously_empty.is_some();
+                self.previously_empty_files = Some(empty);
             }
             Err(error) => facts.unseen.push(unreadable_message(&self.settings.agent_folder, &error)),
         }
 
-        self.read_certificates(files, &mut facts);
+        self.read_certificates(certificate_files, &mut facts);
         facts
     }
 
-    /// Adds to `facts` the free space of each file system that k3s needs.
+    /// Adds to `facts` the free space of each file system that k3s needs. Several paths on one device give only one
+    /// entry.
     fn measure_mounts(&self, facts: &mut FileFacts) {
         let mut devices = BTreeSet::new();
         // A mount point's name need not be UTF-8.
         let read_only_ids =
             read_only_mount_ids(&String::from_utf8_lossy(&std::fs::read(MOUNTINFO).unwrap_or_default()));
         for path in &self.settings.mounts {
-            let measured = std::fs::metadata(path).and_then(|m| Ok((m.dev(), rustix::fs::statvfs(path)?)));
+            let measured =
+                std::fs::metadata(path).and_then(|metadata| Ok((metadata.dev(), rustix::fs::statvfs(path)?)));
             match measured {
                 Ok((device, fs)) if devices.insert(device) => facts.mounts.push(Mount {
                     path: path.clone(),
@@ -142,10 +148,10 @@ impl K3sFileChecker {
 
     /// Adds the certificates in `files` to `facts`. A file is parsed again only if it has changed.
     fn read_certificates(&mut self, files: BTreeSet<PathBuf>, facts: &mut FileFacts) {
-        let mut kept = BTreeMap::new();
+        let mut new_cache = BTreeMap::new();
         for path in files.into_iter().take(MAX_CERTIFICATE_FILES) {
-            let read = FileStamp::read(&path).and_then(|stamp| match self.read.remove(&path) {
-                Some((before, certificates)) if before == stamp => Ok((stamp, certificates)),
+            let read = FileStamp::read(&path).and_then(|stamp| match self.certificate_cache.remove(&path) {
+                Some((cached_stamp, certificates)) if cached_stamp == stamp => Ok((stamp, certificates)),
                 _ => {
                     let pem = read_regular(&path, MAX_CERTIFICATE_BYTES)?;
                     Ok((stamp, certificates::parse_pem(&pem, &path.display().to_string())))
@@ -154,14 +160,14 @@ impl K3sFileChecker {
             match read {
                 Ok((stamp, certificates)) => {
                     facts.certificates.extend(certificates.iter().cloned());
-                    kept.insert(path, (stamp, certificates));
+                    new_cache.insert(path, (stamp, certificates));
                 }
                 // A missing certificate file is not an error, because it has no expiry to report.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => facts.unseen.push(unreadable_message(&path, &error)),
             }
         }
-        self.read = kept;
+        self.certificate_cache = new_cache;
     }
 }
 
@@ -178,9 +184,9 @@ fn read_only_mount_ids(mounts: &str) -> BTreeSet<u64> {
 
 /// The id of the mount that contains `path`; `None` before Linux 5.8.
 pub(crate) fn mount_id(path: &Path) -> Option<u64> {
-    let seen = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
-    let has_mount_id = seen.stx_mask & StatxFlags::MNT_ID.bits() != 0;
-    has_mount_id.then_some(seen.stx_mnt_id)
+    let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    let has_mount_id = stat.stx_mask & StatxFlags::MNT_ID.bits() != 0;
+    has_mount_id.then_some(stat.stx_mnt_id)
 }
 
 fn unreadable_message(path: &Path, error: &io::Error) -> String {

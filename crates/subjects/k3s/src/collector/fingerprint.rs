@@ -6,7 +6,7 @@
 
 use super::files::mount_id;
 use super::report::NODE_PASSWORD;
-use super::report::fingerprint::{FileHashes, Fingerprint, HostFacts, NixosGeneration, PROFILES, Volume};
+use super::report::fingerprint::{FileHashes, Fingerprint, HostFacts, NIX_PROFILES, NixosGeneration, VolumeIdentity};
 use crate::settings::discovery::FileSystemRoot;
 use crate::settings::discovery::inputs::list_start_inputs;
 use std::io::Read as _;
@@ -29,20 +29,20 @@ const PROGRAM_DIRECTORIES: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/run/current-system/sw/bin"];
 
 impl NixosGeneration {
-    /// Reads the active NixOS generation, or `None` on another system. If `known` is still active, it is returned
+    /// Reads the active NixOS generation, or `None` on another system. If `previous` is still active, it is returned
     /// without a search of the profiles.
-    fn read_active(root: &Path, known: Option<Self>) -> Option<Self> {
+    fn read_active(root: &Path, previous: Option<Self>) -> Option<Self> {
         let system = std::fs::read_link(FileSystemRoot(root).join("/run/current-system")).ok()?;
-        if let Some(known) = known
-            && system == Path::new(&known.system)
+        if let Some(previous) = previous
+            && system == Path::new(&previous.system)
         {
-            return Some(known);
+            return Some(previous);
         }
 
-        let links = std::fs::read_dir(FileSystemRoot(root).join(PROFILES)).into_iter().flatten().flatten();
-        let own = links.filter(|link| std::fs::read_link(link.path()).is_ok_and(|target| target == system));
+        let links = std::fs::read_dir(FileSystemRoot(root).join(NIX_PROFILES)).into_iter().flatten().flatten();
+        let links_to_active = links.filter(|link| std::fs::read_link(link.path()).is_ok_and(|target| target == system));
         let parse_number = |name: &str| name.strip_prefix("system-")?.strip_suffix("-link")?.parse().ok();
-        let number = own.filter_map(|link| parse_number(link.file_name().to_str()?)).max();
+        let number = links_to_active.filter_map(|link| parse_number(link.file_name().to_str()?)).max();
         Some(Self { system: system.to_str()?.to_owned(), number })
     }
 }
@@ -65,34 +65,38 @@ impl Fingerprint {
         }
     }
 
-    /// Reads the facts that can change while k3s is running.
-    pub(crate) fn read_host(&mut self, root: &Path, data_dir: &Path) {
+    /// Updates the facts that can change while k3s is running: the kernel, the NixOS generation and the host.
+    pub(crate) fn refresh_host_facts(&mut self, root: &Path, data_dir: &Path) {
         let kernel = |name: &str| {
             let text = files::read_text(&FileSystemRoot(root).join("/proc/sys/kernel").join(name), 256).ok()?;
             Some(text.trim().to_owned())
         };
-        let located =
-            |path: PathBuf| Some((path.to_str()?.to_owned(), read_volume(&FileSystemRoot(root).join(&path))?));
+        let path_and_volume =
+            |path: PathBuf| Some((path.to_str()?.to_owned(), identify_volume(&FileSystemRoot(root).join(&path))?));
 
         self.kernel = kernel("osrelease");
         self.generation = NixosGeneration::read_active(root, self.generation.take());
         self.host = HostFacts {
             name: kernel("hostname"),
-            volumes: [data_dir.to_owned(), data_dir.join("server/db")].into_iter().filter_map(located).collect(),
+            volumes: [data_dir.to_owned(), data_dir.join("server/db")]
+                .into_iter()
+                .filter_map(path_and_volume)
+                .collect(),
             iptables: iptables_back_end(root).map(str::to_owned),
             network: None,
         };
     }
 }
 
-/// The file system that holds `path`, or that would hold it once k3s has created it.
-fn read_volume(path: &Path) -> Option<Volume> {
+/// Identifies the file system that holds `path`, or that would hold it once k3s has created it, by its mount point and
+/// that directory's creation time.
+fn identify_volume(path: &Path) -> Option<VolumeIdentity> {
     let real = path.ancestors().find_map(|path| path.canonicalize().ok())?;
     let mount = mount_id(&real)?;
     let mount_point = real.ancestors().take_while(|path| mount_id(path) == Some(mount)).last()?;
     let created = mount_point.metadata().ok()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
 
-    Some(Volume { mount_point: mount_point.to_str()?.to_owned(), created: created.map(|time| time.as_secs()) })
+    Some(VolumeIdentity { mount_point: mount_point.to_str()?.to_owned(), created: created.map(|time| time.as_secs()) })
 }
 
 /// The back end of the `iptables` that k3s would run: `nft`, `legacy`, or `bundled` on a host without one, where k3s
@@ -110,12 +114,15 @@ fn iptables_back_end(root: &Path) -> Option<&'static str> {
 
 /// Reads the node password as the key for content hashes. `None` if it is too short, or not private to its owner.
 fn read_hash_key(password: &Path) -> Option<Vec<u8>> {
+    // The low six bits are the permissions of the group and of others.
     let is_private = std::fs::metadata(password).ok()?.mode().trailing_zeros() >= 6;
     let key = files::read_regular(password, 1024).ok()?;
     let is_usable = is_private && key.trim_ascii().len() >= MIN_KEY_BYTES;
     is_usable.then_some(key)
 }
 
+/// Hashes several byte strings into one hexadecimal digest. Each is hashed by itself first, so that their boundaries
+/// count.
 fn hash_parts(parts: &[&[u8]]) -> String {
     let hashed: String = parts.iter().map(|part| Digest::of(part).to_string()).collect();
     Digest::of(format!("zeta-bft/v1/fingerprint{hashed}").as_bytes()).to_string()
@@ -124,21 +131,21 @@ fn hash_parts(parts: &[&[u8]]) -> String {
 /// Hashes a file's metadata and, if there is a `key`, its content. Returns `None` if the file does not exist.
 fn hash_file(path: &Path, key: Option<&[u8]>) -> Option<FileHashes> {
     let real = std::fs::canonicalize(path).ok()?;
-    let found = std::fs::metadata(&real).ok()?;
-    let stamp = format!("{} {} {}.{}", real.display(), found.len(), found.mtime(), found.mtime_nsec());
+    let metadata = std::fs::metadata(&real).ok()?;
+    let stamp = format!("{} {} {}.{}", real.display(), metadata.len(), metadata.mtime(), metadata.mtime_nsec());
     let content = key.and_then(|key| Some(hash_parts(&[key, &files::read_regular(&real, MAX_FILE_BYTES).ok()?])));
     Some(FileHashes { stamp: hash_parts(&[stamp.as_bytes()]), content })
 }
 
 /// Hashes the size and the first [`BINARY_HEAD_BYTES`] of a program. Returns `None` if it cannot be read.
 fn hash_binary(path: &Path) -> Option<String> {
-    let file = files::open_plain(&std::fs::canonicalize(path).ok()?).ok()?;
-    let found = file.metadata().ok()?;
+    let file = files::open_no_follow(&std::fs::canonicalize(path).ok()?).ok()?;
+    let metadata = file.metadata().ok()?;
     let mut head = Vec::new();
     file.take(BINARY_HEAD_BYTES).read_to_end(&mut head).ok()?;
 
     // Hash only the size of a non-ELF file. It may be a shell script that contains the cluster token. Every local user
     // can read the hash, and could use it to check guesses of the token.
     let head = if head.starts_with(b"\x7fELF") { &head[..] } else { &[] };
-    Some(hash_parts(&[&found.len().to_le_bytes(), head]))
+    Some(hash_parts(&[&metadata.len().to_le_bytes(), head]))
 }

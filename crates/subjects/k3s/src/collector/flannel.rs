@@ -14,7 +14,7 @@ pub(crate) const SUBNET_FILE: &str = "run/flannel/subnet.env";
 const CNI_DIRECTORY: &str = "agent/etc/cni/net.d";
 const CNI_FILE: &str = "10-flannel.conflist";
 /// Maximum size of [`NET_CONF`], in bytes.
-const MAX_CONF: u64 = 64 * 1024;
+const MAX_CONF_BYTES: u64 = 64 * 1024;
 const DEFAULT_VNI: u32 = 1;
 
 #[derive(Deserialize)]
@@ -55,17 +55,17 @@ pub(crate) struct FlannelSetup {
 impl FlannelSetup {
     /// Reads what flannel has set up from its configuration. Returns `None` unless k3s's own flannel has finished
     /// starting in the current run of `unit`.
-    pub(crate) fn read(root: &Path, unit: &str, data_dir: &Path, parent: Option<&str>) -> Option<Self> {
-        let written = |path: &Path| path.symlink_metadata().ok()?.modified().ok();
+    pub(crate) fn read(root: &Path, unit: &str, data_dir: &Path, parent_interface: Option<&str>) -> Option<Self> {
+        let modified_at = |path: &Path| path.symlink_metadata().ok()?.modified().ok();
         let path = data_dir.join(NET_CONF);
-        let registered = written(&root.join(SUBNET_FILE))?;
-        let configured = written(&path)?;
-        let started = written(&root.join(format!("run/systemd/units/invocation:{unit}")))?;
-        if !(started..=registered).contains(&configured) {
+        let subnet_written_at = modified_at(&root.join(SUBNET_FILE))?;
+        let conf_written_at = modified_at(&path)?;
+        let run_started_at = modified_at(&root.join(format!("run/systemd/units/invocation:{unit}")))?;
+        if !(run_started_at..=subnet_written_at).contains(&conf_written_at) {
             return None;
         }
 
-        let conf: NetConf = serde_json::from_slice(&files::read_regular(&path, MAX_CONF).ok()?).ok()?;
+        let conf: NetConf = serde_json::from_slice(&files::read_regular(&path, MAX_CONF_BYTES).ok()?).ok()?;
         let mut links = Vec::new();
         if conf.backend.kind == "vxlan" {
             let vni = conf.backend.vni.unwrap_or(DEFAULT_VNI);
@@ -79,7 +79,7 @@ impl FlannelSetup {
 
         Some(Self {
             links,
-            parent: parent.map(str::to_owned),
+            parent: parent_interface.map(str::to_owned),
             backend: Some(conf.backend.kind),
             has_ipv4_network: conf.network.is_some() && conf.ipv4.unwrap_or(true),
             has_ipv6_network: conf.ipv6,

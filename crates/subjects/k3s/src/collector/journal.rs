@@ -26,7 +26,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct JournalReader {
     program: PathBuf,
     /// A query that timed out, kept until its process and its reader have exited.
-    stuck: Option<(Child, AbortHandle)>,
+    stuck_query: Option<(Child, AbortHandle)>,
 }
 
 impl JournalReader {
@@ -36,7 +36,7 @@ impl JournalReader {
 
     /// Runs `program` in place of `journalctl`.
     pub(super) fn with_program(program: PathBuf) -> Self {
-        Self { program, stuck: None }
+        Self { program, stuck_query: None }
     }
 
     fn command(&self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
@@ -49,17 +49,18 @@ impl JournalReader {
     pub(super) async fn last_fatal(
         &mut self,
         unit: &str,
-        present: Option<InvocationId>,
-        limit: Duration,
+        running_invocation: Option<InvocationId>,
+        timeout: Duration,
     ) -> Result<Option<Fatal>, String> {
         self.check_not_stuck()?;
         // Ask journald to write out pending entries first. A failure is harmless, because the query is repeated later.
-        let _ = tokio::time::timeout(limit.min(SYNC_TIMEOUT), self.command(["--sync"]).stdout(Stdio::null()).status())
-            .await;
+        let _ =
+            tokio::time::timeout(timeout.min(SYNC_TIMEOUT), self.command(["--sync"]).stdout(Stdio::null()).status())
+                .await;
 
         let name = unit.to_owned();
-        let parse = move |output: BufReader<File>| fatal::last_fatal(output, &name, present);
-        self.run_query(fatal::journalctl_arguments(unit), limit, parse, Option::is_none).await
+        let parse = move |output: BufReader<File>| fatal::last_fatal(output, &name, running_invocation);
+        self.run_query(fatal::journalctl_arguments(unit), timeout, parse, Option::is_none).await
     }
 
     /// The unit's latest invocation id, taken from systemd's own log messages. This works even if k3s itself logged
@@ -67,7 +68,7 @@ impl JournalReader {
     pub(super) async fn last_invocation(
         &mut self,
         unit: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<InvocationId>, String> {
         self.check_not_stuck()?;
         let fixed =
@@ -80,35 +81,36 @@ impl JournalReader {
             let mut entries = entries.take(8).map_while(Result::ok);
             Ok(entries.find_map(|entry| fatal::parse_invocation_id(entry["INVOCATION_ID"].as_str()?)))
         };
-        self.run_query(arguments.collect(), limit, parse, Option::is_none).await
+        self.run_query(arguments.collect(), timeout, parse, Option::is_none).await
     }
 
-    /// The unit's entries since `cursor`.
+    /// The unit's entries since `cursor`. If there is no cursor and no entry is found, a failure of journalctl is an
+    /// error.
     pub(super) async fn entries_after(
         &mut self,
         unit: &str,
         cursor: Option<String>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<NewEntries, String> {
         self.check_not_stuck()?;
-        let is_first = cursor.is_none();
+        let is_first_read = cursor.is_none();
         self.run_query(
             fatal::journalctl_arguments(unit),
-            limit,
+            timeout,
             |output| read_back_to_cursor(output, cursor),
-            |new| is_first && new.entries.is_empty(),
+            |new| is_first_read && new.entries.is_empty(),
         )
         .await
     }
 
     /// Fails if a query that timed out has still not exited.
     fn check_not_stuck(&mut self) -> Result<(), String> {
-        if let Some((child, reading)) = &mut self.stuck {
-            let has_exited = reading.is_finished() && matches!(child.try_wait(), Ok(Some(_)));
+        if let Some((child, reader)) = &mut self.stuck_query {
+            let has_exited = reader.is_finished() && matches!(child.try_wait(), Ok(Some(_)));
             if !has_exited {
                 return Err("journalctl was killed but has not exited; check the disk".to_owned());
             }
-            self.stuck = None;
+            self.stuck_query = None;
         }
         Ok(())
     }
@@ -119,19 +121,19 @@ impl JournalReader {
     async fn run_query<T: Send + 'static>(
         &mut self,
         arguments: Vec<String>,
-        limit: Duration,
+        timeout: Duration,
         parse: impl FnOnce(BufReader<File>) -> io::Result<T> + Send + 'static,
         found_nothing: impl Fn(&T) -> bool,
     ) -> Result<T, String> {
         let mut command = self.command(arguments);
         command.stdout(Stdio::piped());
-        let failed = |error: io::Error| format!("journalctl: {error}");
-        let mut child = command.spawn().map_err(failed)?;
-        let output = child.stdout.take().ok_or("journalctl has no output")?.into_owned_fd().map_err(failed)?;
+        let describe_error = |error: io::Error| format!("journalctl: {error}");
+        let mut child = command.spawn().map_err(describe_error)?;
+        let output = child.stdout.take().ok_or("journalctl has no output")?.into_owned_fd().map_err(describe_error)?;
 
-        let mut reading = tokio::task::spawn_blocking(move || parse(BufReader::new(File::from(output))));
-        let answered = tokio::time::timeout(limit, async {
-            let read = (&mut reading).await;
+        let mut reader = tokio::task::spawn_blocking(move || parse(BufReader::new(File::from(output))));
+        let answered = tokio::time::timeout(timeout, async {
+            let read = (&mut reader).await;
             // Kill journalctl if the parser found a result or failed, because the remaining output is not needed.
             let is_empty = matches!(&read, Ok(Ok(found)) if found_nothing(found));
             if !is_empty {
@@ -140,19 +142,19 @@ impl JournalReader {
             (read, child.wait().await, is_empty)
         });
 
-        let Ok((read, ended, is_empty)) = answered.await else {
+        let Ok((read, exit_status, is_empty)) = answered.await else {
             let _ = child.start_kill();
-            self.stuck = Some((child, reading.abort_handle()));
-            return Err(format!("journalctl timed out after {limit:?}"));
+            self.stuck_query = Some((child, reader.abort_handle()));
+            return Err(format!("journalctl timed out after {timeout:?}"));
         };
 
-        let found = read.map_err(|_| "the journal reader panicked".to_owned())?.map_err(failed)?;
-        match ended {
+        let found = read.map_err(|_| "the journal reader panicked".to_owned())?.map_err(describe_error)?;
+        match exit_status {
             // SIGPIPE is not a failure: the parser closes the pipe once it has read the last two invocations of k3s.
             Ok(status) if is_empty && !status.success() && status.signal() != Some(Signal::PIPE.as_raw()) => {
                 Err(format!("journalctl failed with {status}"))
             }
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(describe_error(error)),
             Ok(_) => Ok(found),
         }
     }

@@ -9,8 +9,8 @@ use tonic::transport::Channel;
 use zeta_bft_host::files;
 
 /// k3s writes this file in its data directory before it starts containerd. It can hold a registry's password.
-const CONFIG: &str = "agent/etc/containerd/config.toml";
-const MAX_CONFIG: u64 = 1024 * 1024;
+const CONTAINERD_CONFIG_PATH: &str = "agent/etc/containerd/config.toml";
+const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 
 #[derive(prost::Message)]
 struct ImageSpec {
@@ -34,26 +34,26 @@ struct ImageStatusResponse {
 /// Remembers that the missing image could not be pulled. A restart of k3s empties the log, but does not end the fault.
 #[derive(Default)]
 pub(super) struct PausePullWatch {
-    has_failed: bool,
+    has_pull_failed: bool,
 }
 
 impl PausePullWatch {
-    /// Clears the missing pause image in `runtime` unless a pull of it has failed. A new node lacks the image until its
-    /// first pod starts.
-    pub(super) fn clear_unless_pull_failed(&mut self, runtime: &mut ContainerdFacts, log: &RunLog) {
-        if runtime.state == ContainerdState::Ready {
-            self.has_failed =
-                runtime.missing_pause_image.is_some() && (self.has_failed || log.pause_pull_error().is_some());
+    /// Clears the missing pause image in `containerd` unless a pull of it has failed. A new node lacks the image until
+    /// its first pod starts.
+    pub(super) fn clear_unless_pull_failed(&mut self, containerd: &mut ContainerdFacts, log: &RunLog) {
+        if containerd.state == ContainerdState::Ready {
+            self.has_pull_failed =
+                containerd.missing_pause_image.is_some() && (self.has_pull_failed || log.pause_pull_error().is_some());
         }
-        if !self.has_failed {
-            runtime.missing_pause_image = None;
+        if !self.has_pull_failed {
+            containerd.missing_pause_image = None;
         }
     }
 }
 
 /// The name of the pause image in containerd's configuration.
 pub(super) fn read_image_name(data_dir: &Path) -> Option<String> {
-    parse_image_name(&files::read_text(&data_dir.join(CONFIG), MAX_CONFIG).ok()?)
+    parse_image_name(&files::read_text(&data_dir.join(CONTAINERD_CONFIG_PATH), MAX_CONFIG_BYTES).ok()?)
 }
 
 fn parse_image_name(config: &str) -> Option<String> {

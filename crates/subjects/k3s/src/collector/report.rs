@@ -221,10 +221,10 @@ pub fn publish(
             .map(|fatal| PublishedFatal { line: fatal.line.clone(), run: fatal.run.to_string() }),
     };
 
-    let listed = &mut published.files;
+    let files = &mut published.files;
     // Report paths that are not UTF-8 as unreadable, because JSON cannot hold them. k3s itself creates no such files.
-    let not_utf8 = listed.empty_files.extract_if(.., |path| path.to_str().is_none());
-    listed.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
+    let not_utf8 = files.empty_files.extract_if(.., |path| path.to_str().is_none());
+    files.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
 
     let size = serde_json::to_vec(&published)?.len();
     if size as u64 > MAX_REPORT_BYTES {
@@ -255,8 +255,8 @@ impl Dated for PublishedDetails {
     }
 }
 
-fn details_file(report: &Path) -> PolledFile<PublishedDetails> {
-    PolledFile::new(report.with_added_extension("details"), MAX_REPORT_BYTES)
+fn details_file(report_path: &Path) -> PolledFile<PublishedDetails> {
+    PolledFile::new(report_path.with_added_extension("details"), MAX_REPORT_BYTES)
 }
 
 /// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
@@ -292,7 +292,7 @@ impl CollectedFile {
     pub fn understood(
         &self,
         text: &[u8],
-        boot: impl FnOnce() -> Result<BootId, ReportRejection>,
+        read_boot_id: impl FnOnce() -> Result<BootId, ReportRejection>,
         now: Timestamp,
     ) -> Result<RootFacts, ReportRejection> {
         let published: PublishedReport =
@@ -303,7 +303,7 @@ impl CollectedFile {
         if published.subject != self.subject.as_str() {
             return Err(ReportRejection::OtherSubject(published.subject.chars().take(80).collect()));
         }
-        if published.boot != boot()?.to_string() {
+        if published.boot != read_boot_id()?.to_string() {
             return Err(ReportRejection::OtherBoot);
         }
         check_age(&published, now)?;
@@ -339,13 +339,13 @@ impl CollectedFile {
     }
 
     /// Says why the report was rejected, after the report's path.
-    pub(crate) fn rejection_message(&self, disbelief: &ReportRejection) -> String {
-        format!("{}: {disbelief}", self.path.display())
+    pub(crate) fn rejection_message(&self, rejection: &ReportRejection) -> String {
+        format!("{}: {rejection}", self.path.display())
     }
 }
 
 /// For tests: makes `file` accept reports owned by the uid `owner` instead of root.
-pub fn owned_by(file: CollectedFile, owner: u32) -> CollectedFile {
+pub fn with_owner_for_tests(file: CollectedFile, owner: u32) -> CollectedFile {
     CollectedFile { owner, ..file }
 }
 

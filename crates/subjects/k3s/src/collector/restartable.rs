@@ -3,7 +3,7 @@
 use super::etcd_files::is_sole_server;
 use super::report::RestartFacts;
 use super::stamp::FileStamp;
-use crate::settings::discovery::drop_ins::is_generated;
+use crate::settings::discovery::drop_ins::is_generated_by_k3s;
 use crate::settings::discovery::inputs::list_start_inputs;
 use crate::settings::discovery::{FileSystemRoot, K3sSetup};
 use std::os::unix::fs::MetadataExt as _;
@@ -18,19 +18,25 @@ const MEMBERS_LIFETIME: Duration = Duration::from_mins(5);
 #[derive(Default)]
 pub(super) struct RestartWatch {
     /// The binary and the configuration files when they were first seen. This shows a deleted file or a changed link.
-    first_seen: Option<Vec<(PathBuf, FileStamp)>>,
+    first_stamps: Option<Vec<(PathBuf, FileStamp)>>,
     /// Whether the server is alone, and when that was read.
-    is_sole: Option<(Timestamp, bool)>,
+    cached_is_sole: Option<(Timestamp, bool)>,
 }
 
 impl RestartWatch {
     /// Reads the facts that a planned restart depends on. Returns `None` if k3s is not running, or its binary or
     /// configuration has changed since it started.
-    pub(super) fn read(&mut self, root: &Path, unit: &str, setup: &K3sSetup, now: Timestamp) -> Option<RestartFacts> {
-        let start = root.join(format!("run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
+    pub(super) fn read_restart_facts(
+        &mut self,
+        root: &Path,
+        unit: &str,
+        setup: &K3sSetup,
+        now: Timestamp,
+    ) -> Option<RestartFacts> {
+        let run_link = root.join(format!("run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
         let inputs = list_start_inputs(root, unit, &setup.data_dir)?;
         let mut kubelet_files = setup.kubelet_arguments.config_files(root);
-        kubelet_files.retain(|file| !is_generated(file, &setup.data_dir));
+        kubelet_files.retain(|file| !is_generated_by_k3s(file, &setup.data_dir));
 
         let paths = inputs
             .programs
@@ -40,25 +46,29 @@ impl RestartWatch {
             .map(|path| FileSystemRoot(root).join(path));
         let stamps: Vec<_> = paths.filter_map(|path| FileStamp::read(&path).ok().map(|stamp| (path, stamp))).collect();
 
-        let is_newer =
-            |found: std::fs::Metadata| (found.ctime(), found.ctime_nsec()) > (start.mtime(), start.mtime_nsec());
-        let is_edited = stamps.iter().any(|(path, _)| path.metadata().is_ok_and(is_newer));
-        let first_seen = self.first_seen.get_or_insert_with(|| stamps.clone());
+        let is_changed_since_start = |metadata: std::fs::Metadata| {
+            (metadata.ctime(), metadata.ctime_nsec()) > (run_link.mtime(), run_link.mtime_nsec())
+        };
+        let is_edited = stamps.iter().any(|(path, _)| path.metadata().is_ok_and(is_changed_since_start));
+        let first_seen = self.first_stamps.get_or_insert_with(|| stamps.clone());
         if is_edited || *first_seen != stamps {
             return None;
         }
 
-        Some(RestartFacts { is_server: setup.server, has_peers: setup.server && !self.is_sole(setup, now) })
+        Some(RestartFacts {
+            is_server: setup.server,
+            has_peers: setup.server && !self.is_known_sole_server(setup, now),
+        })
     }
 
     /// Whether this server is known to be the only one of its cluster. The answer is cached for [`MEMBERS_LIFETIME`].
-    fn is_sole(&mut self, setup: &K3sSetup, now: Timestamp) -> bool {
-        self.is_sole.take_if(|(at, _)| now.saturating_since(*at) >= MEMBERS_LIFETIME);
-        if self.is_sole.is_none() {
+    fn is_known_sole_server(&mut self, setup: &K3sSetup, now: Timestamp) -> bool {
+        self.cached_is_sole.take_if(|(at, _)| now.saturating_since(*at) >= MEMBERS_LIFETIME);
+        if self.cached_is_sole.is_none() {
             // Nothing is cached for a new server that has no datastore yet.
-            self.is_sole = is_sole_server(&setup.data_dir, &setup.etcd).map(|is_sole| (now, is_sole));
+            self.cached_is_sole = is_sole_server(&setup.data_dir, &setup.etcd).map(|is_sole| (now, is_sole));
         }
-        self.is_sole.is_some_and(|(_, is_sole)| is_sole)
+        self.cached_is_sole.is_some_and(|(_, is_sole)| is_sole)
     }
 }
 
@@ -89,7 +99,7 @@ mod tests {
     }
 
     fn read(watch: &mut RestartWatch, root: &Path) -> Option<RestartFacts> {
-        watch.read(root, "k3s.service", &discover(root, "k3s.service").unwrap(), Timestamp::ZERO)
+        watch.read_restart_facts(root, "k3s.service", &discover(root, "k3s.service").unwrap(), Timestamp::ZERO)
     }
 
     #[test]

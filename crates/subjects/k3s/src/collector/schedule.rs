@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
 use zeta_bft_host::backoff::exponential_delay;
 
 /// After k3s starts or exits, systemd's journal is queried again after each of these delays, because journald can lag.
-const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+const REPEAT_QUERY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 /// Minimum time between journald queries. This limits the load when k3s is in a fast crash loop.
 const MIN_QUERY_GAP: Duration = Duration::from_millis(500);
 /// Maximum delay before a failed query is retried. The delay starts at [`FILE_CHECK_INTERVAL`] and doubles.
@@ -15,84 +15,92 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The checks that are due now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DueChecks {
-    pub(super) files: bool,
-    pub(super) journal: bool,
+    pub(super) should_check_files: bool,
+    pub(super) should_query_journal: bool,
 }
 
 /// When each check last ran.
 #[derive(Debug, Default)]
 pub(super) struct CheckSchedule {
-    checked: Option<Timestamp>,
-    asked: Option<Timestamp>,
+    files_checked_at: Option<Timestamp>,
+    journal_queried_at: Option<Timestamp>,
     /// The unit's invocation id when systemd's journal was last queried.
-    run: Option<InvocationId>,
-    /// When k3s last started or exited, and how many of the [`REPEAT_AFTER`] journal queries have run since.
-    changed: Option<(Timestamp, usize)>,
+    queried_invocation: Option<InvocationId>,
+    /// When k3s last started or exited, and how many repeated journal queries have run since.
+    last_run_change: Option<(Timestamp, usize)>,
     /// The number of consecutive journald queries that failed.
-    failures: u32,
+    failed_queries: u32,
     /// Whether k3s may have started and exited, unnoticed, since systemd's journal was last queried.
-    may_have_run: bool,
+    may_have_missed_run: bool,
 }
 
 impl CheckSchedule {
-    /// Returns the checks that are due and records them as done.
-    pub(super) fn take_due_checks(&mut self, now: Timestamp, present: Option<InvocationId>) -> DueChecks {
+    /// Returns the checks that are due and records them as done. The journal is queried when k3s starts or exits, after
+    /// each of the [`REPEAT_QUERY_DELAYS`] from then, and to retry a failed query. The files are checked with each
+    /// query, and otherwise at their own interval.
+    pub(super) fn take_due_checks(&mut self, now: Timestamp, running_invocation: Option<InvocationId>) -> DueChecks {
         let has_passed = |since: Option<Timestamp>, time| since.is_none_or(|since| now.saturating_since(since) >= time);
-        let run_changed = self.asked.is_none() || present != self.run || self.may_have_run;
+        let run_changed = self.journal_queried_at.is_none()
+            || running_invocation != self.queried_invocation
+            || self.may_have_missed_run;
         let is_repeat_due = self.is_repeat_due(now);
-        let is_retry_due = self.retry_delay().is_some_and(|delay| has_passed(self.asked, delay));
+        let is_retry_due = self.retry_delay().is_some_and(|delay| has_passed(self.journal_queried_at, delay));
 
-        let journal = (run_changed || is_repeat_due || is_retry_due) && has_passed(self.asked, MIN_QUERY_GAP);
+        let journal =
+            (run_changed || is_repeat_due || is_retry_due) && has_passed(self.journal_queried_at, MIN_QUERY_GAP);
         if journal {
-            self.asked = Some(now);
-            self.run = present;
-            self.may_have_run = false;
-            self.changed = match self.changed {
+            self.journal_queried_at = Some(now);
+            self.queried_invocation = running_invocation;
+            self.may_have_missed_run = false;
+            self.last_run_change = match self.last_run_change {
                 Some((at, repeats)) if !run_changed => Some((at, if is_repeat_due { repeats + 1 } else { repeats })),
                 _ => Some((now, 0)),
             };
         }
 
         // The report names the run that the query found, so its files must be equally new.
-        let files = journal || has_passed(self.checked, FILE_CHECK_INTERVAL);
+        let files = journal || has_passed(self.files_checked_at, FILE_CHECK_INTERVAL);
         if files {
-            self.checked = Some(now);
+            self.files_checked_at = Some(now);
         }
-        DueChecks { files, journal }
+        DueChecks { should_check_files: files, should_query_journal: journal }
     }
 
-    /// Whether the next of the [`REPEAT_AFTER`] delays has passed since k3s last started or exited.
+    /// Whether the next of the [`REPEAT_QUERY_DELAYS`] has passed since k3s last started or exited.
     fn is_repeat_due(&self, now: Timestamp) -> bool {
-        let Some((changed_at, repeats)) = self.changed else { return false };
-        REPEAT_AFTER.get(repeats).is_some_and(|delay| now.saturating_since(changed_at) >= *delay)
+        let Some((changed_at, repeats)) = self.last_run_change else { return false };
+        REPEAT_QUERY_DELAYS.get(repeats).is_some_and(|delay| now.saturating_since(changed_at) >= *delay)
     }
 
     /// How long the collector may sleep before its next check of k3s's files. `None` if it is not idle, because a query
     /// of the systemd journal is still to be made or repeated.
-    pub(super) fn idle_time(&self, now: Timestamp, present: Option<InvocationId>) -> Option<Duration> {
-        let has_repeated = self.changed.is_some_and(|(_, repeats)| repeats >= REPEAT_AFTER.len());
-        let is_idle = has_repeated && present == self.run && !self.may_have_run && self.failures == 0;
+    pub(super) fn idle_time(&self, now: Timestamp, running_invocation: Option<InvocationId>) -> Option<Duration> {
+        let are_repeats_done = self.last_run_change.is_some_and(|(_, repeats)| repeats >= REPEAT_QUERY_DELAYS.len());
+        let is_idle = are_repeats_done
+            && running_invocation == self.queried_invocation
+            && !self.may_have_missed_run
+            && self.failed_queries == 0;
         if !is_idle {
             return None;
         }
 
-        let since_last_check = now.saturating_since(self.checked?);
+        let since_last_check = now.saturating_since(self.files_checked_at?);
         Some(FILE_CHECK_INTERVAL.saturating_sub(since_last_check))
     }
 
     /// Schedules a read of systemd's journal, because k3s may have started and exited between two checks.
-    pub(super) const fn note_possible_run(&mut self) {
-        self.may_have_run = true;
+    pub(super) const fn note_possibly_missed_run(&mut self) {
+        self.may_have_missed_run = true;
     }
 
     /// Records whether the last query succeeded. A failed one is retried.
     pub(super) fn note_query_result(&mut self, succeeded: bool) {
-        self.failures = if succeeded { 0 } else { self.failures.saturating_add(1) };
+        self.failed_queries = if succeeded { 0 } else { self.failed_queries.saturating_add(1) };
     }
 
     /// The delay before retrying, if the last query failed.
     fn retry_delay(&self) -> Option<Duration> {
-        Some(exponential_delay(FILE_CHECK_INTERVAL, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
+        Some(exponential_delay(FILE_CHECK_INTERVAL, self.failed_queries.checked_sub(1)?, MAX_RETRY_DELAY))
     }
 }
 
@@ -114,10 +122,10 @@ mod tests {
         let mut due = [Vec::new(), Vec::new()];
         for ms in (from..until).step_by(100) {
             let now = schedule.take_due_checks(Timestamp::from_nanos(ms * 1_000_000), run(ms));
-            if now.files {
+            if now.should_check_files {
                 due[0].push(ms);
             }
-            if now.journal {
+            if now.should_query_journal {
                 due[1].push(ms);
             }
         }
@@ -171,7 +179,7 @@ mod tests {
     fn a_run_that_was_never_seen_triggers_the_same_queries() {
         let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 20_000, |_| None);
-        schedule.note_possible_run();
+        schedule.note_possibly_missed_run();
         assert_eq!(times(&mut schedule, 20_000, 60_000, |_| None)[1], [20_000, 21_000, 25_000]);
     }
 

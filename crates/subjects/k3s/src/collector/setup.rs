@@ -20,16 +20,16 @@ struct DiscoveredSetup {
 }
 
 pub(super) struct SetupCache {
-    copy: PolledFile<DiscoveredSetup>,
+    saved_copy: PolledFile<DiscoveredSetup>,
     latest: Option<DiscoveredSetup>,
 }
 
 impl SetupCache {
-    /// Loads the copy that an earlier collector left beside the report at the path `report`, if there is one.
-    pub(super) fn load_for_report(report: &Path) -> Self {
-        let copy = PolledFile::<DiscoveredSetup>::new(report.with_added_extension("setup"), MAX_BYTES);
+    /// Loads the copy that an earlier collector left beside `report_path`, if there is one.
+    pub(super) fn load_for_report(report_path: &Path) -> Self {
+        let copy = PolledFile::<DiscoveredSetup>::new(report_path.with_added_extension("setup"), MAX_BYTES);
         let latest = copy.read().ok().filter(|kept| kept.run.is_some());
-        Self { copy, latest }
+        Self { saved_copy: copy, latest }
     }
 
     pub(super) fn setup(&self) -> Option<&K3sSetup> {
@@ -52,7 +52,7 @@ impl SetupCache {
         match discover(root, unit) {
             Ok(setup) => {
                 let latest = self.latest.insert(DiscoveredSetup { run, setup });
-                if let Err(error) = self.copy.write(latest) {
+                if let Err(error) = self.saved_copy.write(latest) {
                     warn!(%error, "cannot keep a copy of k3s's probe settings");
                 }
                 Ok(true)

@@ -17,7 +17,7 @@ use zeta_bft_host::files;
 const METADATA_DB: &str = "agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
 /// How much of `meta.db` is searched, in bytes.
 const MAX_SEARCH_BYTES: u64 = 16 * 1024 * 1024;
-const MAX_LAYERS: usize = 8;
+const MAX_CHECKED_LAYERS: usize = 8;
 /// The snapshotter's errors for a name that `meta.db` knows. The error for any other name quotes it after "snapshot".
 const LOST_LAYER_ERRORS: [&str; 2] = ["snapshot does not exist", "bucket does not exist"];
 
@@ -29,19 +29,20 @@ struct StatSnapshotRequest {
     key: String,
 }
 
-/// The names of the oldest layers. Some may have been deleted, because free pages are searched too.
+/// The names of the oldest image layers, found by searching the raw bytes of containerd's `meta.db`. Some may have been
+/// deleted, because free pages are searched too.
 pub(super) fn read_oldest_layers(data_dir: &Path) -> Vec<String> {
-    let Ok(file) = files::open_plain(&data_dir.join(METADATA_DB)) else { return Vec::new() };
+    let Ok(file) = files::open_no_follow(&data_dir.join(METADATA_DB)) else { return Vec::new() };
     let pattern = Regex::new(r"k8s\.io/([0-9]+)/(sha256:[0-9a-f]{64})").expect("a fixed, valid pattern");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
 
     let mut by_number = BTreeMap::new();
-    for part in BufReader::new(file.take(MAX_SEARCH_BYTES)).split(b'\n').map_while(Result::ok) {
-        for found in pattern.captures_iter(&part) {
+    for chunk in BufReader::new(file.take(MAX_SEARCH_BYTES)).split(b'\n').map_while(Result::ok) {
+        for found in pattern.captures_iter(&chunk) {
             by_number.insert(text(&found[1]).parse::<u64>().ok(), text(&found[2]));
         }
     }
-    by_number.into_values().take(MAX_LAYERS).collect()
+    by_number.into_values().take(MAX_CHECKED_LAYERS).collect()
 }
 
 /// Asks containerd for each layer. Returns its error if the snapshotter has none of them, and reports at least one as

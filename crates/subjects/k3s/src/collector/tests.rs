@@ -1,6 +1,6 @@
 //! Tests the collector with a scripted `journalctl`.
 
-use super::report::{CollectedFile, owned_by};
+use super::report::{CollectedFile, with_owner_for_tests};
 use super::*;
 use crate::settings::NodeRole;
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,7 +41,7 @@ impl Fixture {
             files,
             JournalReader::with_program(journal),
         );
-        SubjectCollector { limit, ..watch }
+        SubjectCollector { check_timeout: limit, ..watch }
     }
 
     fn files(&self) -> FileCheck {
@@ -68,7 +68,8 @@ impl Fixture {
     }
 
     fn read(&self) -> RootFacts {
-        let lookout = owned_by(CollectedFile::new(self.watched.place.clone(), self.watched.subject.clone()), me());
+        let lookout =
+            with_owner_for_tests(CollectedFile::new(self.watched.place.clone(), self.watched.subject.clone()), me());
         lookout.believed(clock::now()).unwrap()
     }
 }
@@ -138,7 +139,7 @@ async fn a_hung_disk_is_reported_and_blocks_neither_the_journal_nor_the_next_che
     let fixture = Fixture::new();
     let (end, ended) = mpsc::channel();
     let mut watch = fixture.watch(hanging(ended), fixture.said("panic: no"), PATIENT);
-    watch.limit = SHORT;
+    watch.check_timeout = SHORT;
     for _ in 0..2 {
         watch.schedule = CheckSchedule::default();
         watch.poll(Some(RUN)).await;
@@ -147,7 +148,7 @@ async fn a_hung_disk_is_reported_and_blocks_neither_the_journal_nor_the_next_che
         assert!(read.files.empty_files.is_empty());
     }
     drop(end);
-    watch.limit = PATIENT;
+    watch.check_timeout = PATIENT;
     watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
     assert_eq!(fixture.read().files.empty_files, [Path::new("late.key")]);
@@ -160,7 +161,7 @@ async fn a_broken_journalctl_is_reported_and_files_are_still_checked() {
     let hangs = fixture.journalctl("exec sleep 1000");
     let fails = "exit 3";
     let mut watch = fixture.watch(fixture.files(), hangs, PATIENT);
-    watch.limit = SHORT;
+    watch.check_timeout = SHORT;
     watch.poll(Some(RUN)).await;
     let unseen = |why: &str| {
         let read = fixture.read();
@@ -169,7 +170,7 @@ async fn a_broken_journalctl_is_reported_and_files_are_still_checked() {
     };
     unseen("the journal of k3s.service: journalctl timed out after 100ms");
 
-    watch.limit = PATIENT;
+    watch.check_timeout = PATIENT;
     watch.journal = JournalReader::with_program(fixture.journalctl(fails));
     watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
@@ -263,7 +264,7 @@ async fn each_journal_entry_is_counted_once_and_only_for_its_run() {
     };
     for count in [2, 2, 5] {
         let mut journal = JournalReader::with_program(fixture.journalctl(&newest_first(count)));
-        watch.force_next_poll();
+        watch.force_journal_poll();
         let details = watch.collect(Some(RUN), Some(&mut journal), PATIENT).await;
         assert_eq!(details.log.errors.iter().map(|error| error.count).collect::<Vec<_>>(), [count]);
         assert!(!serde_json::to_string(&details).unwrap().contains("hunter2"), "{details:?}");

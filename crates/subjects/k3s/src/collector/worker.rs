@@ -17,11 +17,11 @@ impl<W: Send + 'static, R: Send + 'static> BlockingWorker<W, R> {
         Self::Idle(Box::new(state))
     }
 
-    /// Starts `work` and waits up to `limit` for its result. If an earlier job is still running, it waits for that job
-    /// instead. `None` on a timeout or after a panic.
+    /// Starts `work` and waits up to `timeout` for its result. If an earlier job is still running, it waits for that
+    /// job instead. `None` on a timeout or after a panic.
     pub async fn run_with_timeout(
         &mut self,
-        limit: Duration,
+        timeout: Duration,
         work: impl FnOnce(&mut W) -> R + Send + 'static,
     ) -> Option<R> {
         *self = match std::mem::replace(self, Self::Lost) {
@@ -33,11 +33,11 @@ impl<W: Send + 'static, R: Send + 'static> BlockingWorker<W, R> {
         };
 
         let Self::Busy(thread) = self else { return None };
-        let ended = tokio::time::timeout(limit, thread).await.ok()?;
+        let joined = tokio::time::timeout(timeout, thread).await.ok()?;
 
         // The state stays lost if the job has panicked.
         *self = Self::Lost;
-        let (state, result) = ended.ok()?;
+        let (state, result) = joined.ok()?;
         *self = Self::Idle(state);
         Some(result)
     }

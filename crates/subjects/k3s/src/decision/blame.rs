@@ -13,14 +13,14 @@ const TIME_TO_VOTE: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct BlameTracker {
     /// The value of systemd's restart counter after the latest restart that left no time to vote.
-    quick_restart: Option<u32>,
+    count_after_quick_restart: Option<u32>,
 }
 
 impl BlameTracker {
     /// If systemd is about to restart k3s, records whether its delay leaves the agents time to vote.
     pub(crate) fn track_restart(&mut self, unit: &UnitState) {
         if let Activity::AutoRestart { wait, .. } = unit.activity {
-            self.quick_restart = (wait < TIME_TO_VOTE).then(|| unit.restarts.saturating_add(1));
+            self.count_after_quick_restart = (wait < TIME_TO_VOTE).then(|| unit.restarts.saturating_add(1));
         }
     }
 
@@ -28,6 +28,7 @@ impl BlameTracker {
     /// before a vote was possible.
     pub(crate) fn has_current_run_failed(&self, finding: &Finding, unit: &UnitState) -> bool {
         let is_fault = finding.verdict == Verdict::Down || (finding.verdict == Verdict::Unknown && finding.page);
-        is_fault && (!finding.is_inherited || self.quick_restart == Some(unit.restarts))
+        let was_restarted_before_vote = self.count_after_quick_restart == Some(unit.restarts);
+        is_fault && (!finding.is_about_earlier_runs || was_restarted_before_vote)
     }
 }

@@ -105,20 +105,20 @@ fn known_causes() -> &'static [KnownCause] {
 }
 
 /// Frees the regexes that were compiled on demand to explain a fault.
-pub(crate) fn release_patterns() {
+pub(crate) fn free_compiled_patterns() {
     for pattern in CAUSES.get().into_iter().flat_map(|file| &file.cause).flat_map(KnownCause::patterns) {
-        pattern.release();
+        pattern.free_compiled();
     }
 }
 
 /// Whether `rule` recognises only a symptom, so that the cause must be sought in the log.
-pub(crate) fn is_symptom(table: &RuleTable, rule: &Rule) -> bool {
-    table.is_general(rule) || SYMPTOM_RULES.contains(&rule.name.as_str())
+pub(crate) fn is_symptom_rule(table: &RuleTable, rule: &Rule) -> bool {
+    table.is_general_rule(rule) || SYMPTOM_RULES.contains(&rule.name.as_str())
 }
 
 /// Whether an error line shows a known cause, which a healthy k3s does not log.
-pub(crate) fn names_cause(table: &RuleTable, line: &str) -> bool {
-    let specific = table.rows().iter().filter(|rule| table.is_specific(rule));
+pub(crate) fn shows_known_cause(table: &RuleTable, line: &str) -> bool {
+    let specific = table.rows().iter().filter(|rule| table.is_specific_rule(rule));
     let mut rule_patterns = specific.filter_map(|rule| rule.when.fatal.as_ref()?.log.as_ref());
     let mut cause_patterns =
         known_causes().iter().filter(|entry| entry.only_for.is_empty()).flat_map(|entry| &entry.log);
@@ -128,7 +128,7 @@ pub(crate) fn names_cause(table: &RuleTable, line: &str) -> bool {
 
 pub(crate) struct CauseExplanation<'a> {
     /// The first sentence of the rule's text, followed by the cause and its fix.
-    pub(crate) says: String,
+    pub(crate) text: String,
     /// The line that shows the cause.
     pub(crate) line: &'a str,
 }
@@ -141,7 +141,7 @@ pub(crate) fn explain_symptom<'a>(
     line: Option<&'a str>,
     facts: &RuleFacts<'a>,
 ) -> Option<CauseExplanation<'a>> {
-    if !is_symptom(table, rule) {
+    if !is_symptom_rule(table, rule) {
         return None;
     }
 
@@ -150,9 +150,9 @@ pub(crate) fn explain_symptom<'a>(
     let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECT_PHRASES);
     let errors = if rule.class.is_some() && facts.fatal_line().is_none_or(is_effect) { facts.errors() } else { &[] };
 
-    let has_current = facts.current_errors().next().is_some();
+    let has_current_error = facts.current_errors().next().is_some();
     let may_block_start =
-        |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
+        |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current_error);
     let errors = errors.iter().filter(|error| error.is_current() || may_block_start(error));
     // A good start logs errors too, but does not keep repeating them.
     let errors = errors.filter(|error| rule.page || rule.moves() || error.is_repeating());
@@ -169,18 +169,18 @@ pub(crate) fn explain_newer_errors<'a>(
 ) -> Option<CauseExplanation<'a>> {
     const SYMPTOM: &str = "k3s still fails, but now logs another error";
     let errors: Vec<_> = facts.current_errors().collect();
-    let unknown =
-        CauseExplanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
-    find_cause(table, rule, facts.role, SYMPTOM, None, &errors).or(Some(unknown))
+    let unknown_cause =
+        CauseExplanation { text: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
+    find_cause(table, rule, facts.role, SYMPTOM, None, &errors).or(Some(unknown_cause))
 }
 
 /// The first sentence of a rule's text, without its full stop.
-pub(crate) fn first_sentence(says: &str) -> &str {
-    says.split(". ").next().unwrap_or_default().trim_end_matches('.')
+pub(crate) fn first_sentence(text: &str) -> &str {
+    text.split(". ").next().unwrap_or_default().trim_end_matches('.')
 }
 
-/// Finds the cause in `line` or `errors`, in the order that the module's documentation gives, and appends it to
-/// `symptom`.
+/// Finds the cause in `line` or `errors`, and appends it to `symptom`. It tries a specific rule or entry on the lines
+/// that block k3s, then an entry's `log` pattern on any error, and last a fallback entry on the blocking lines.
 fn find_cause<'a>(
     table: &RuleTable,
     rule: &Rule,
@@ -189,13 +189,13 @@ fn find_cause<'a>(
     line: Option<&'a str>,
     errors: &[&'a str],
 ) -> Option<CauseExplanation<'a>> {
-    let blocking: Vec<_> =
+    let blocking_lines: Vec<_> =
         line.into_iter().chain(errors.iter().copied().filter(|line| contains_any(line, &BLOCKING_PHRASES))).collect();
 
-    let applicable =
+    let applicable_entries =
         || known_causes().iter().filter(|entry| entry.only_for.is_empty() || entry.only_for.contains(&rule.name));
     let by_entry = |line: &'a str, fallback: bool| {
-        let mut entries = applicable().filter(|entry| entry.fallback == fallback);
+        let mut entries = applicable_entries().filter(|entry| entry.fallback == fallback);
         entries
             .find(|entry| entry.patterns().any(|pattern| pattern.is_match(line)))
             .map(|entry| (entry.says.as_str(), line))
@@ -206,12 +206,15 @@ fn find_cause<'a>(
         errors.iter().find(|line| pattern.is_match(line)).map(|line| (entry.says.as_str(), *line))
     };
 
-    let (cause, line) = blocking
+    let by_specific_entry = |line: &'a str| by_entry(line, false);
+    let by_fallback_entry = |line: &'a str| by_entry(line, true);
+
+    let (cause, line) = blocking_lines
         .iter()
-        .find_map(|line| by_rule(line).or_else(|| by_entry(line, false)))
-        .or_else(|| applicable().find_map(by_any_error))
-        .or_else(|| blocking.iter().find_map(|line| by_entry(line, true)))?;
-    Some(CauseExplanation { says: format!("{symptom}. {cause}"), line })
+        .find_map(|line| by_rule(line).or_else(|| by_specific_entry(line)))
+        .or_else(|| applicable_entries().find_map(by_any_error))
+        .or_else(|| blocking_lines.iter().find_map(|line| by_fallback_entry(line)))?;
+    Some(CauseExplanation { text: format!("{symptom}. {cause}"), line })
 }
 
 fn contains_any(line: &str, phrases: &[&str]) -> bool {

@@ -11,7 +11,7 @@
 //!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
 //!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples. One of k3s's own keys
 //!      that is empty waits for [`EMPTY_KEY_WAIT`] in place of the grace.
-//!    * A symptom that a start has logged only once or twice waits for [`SLOW_START`].
+//!    * A symptom that a start has logged only once or twice waits for [`SLOW_START_GRACE`].
 //!    * A page about the key files of a healthy k3s waits until they were read after its start.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
@@ -53,10 +53,10 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 pub const NO_RULE: &str = "none";
 
 /// The rules that a worker matches while its only server restarts.
-const SERVER_SYMPTOMS: [&str; 3] = ["api-unreachable", "node-status-failing", "tunnel-broken"];
+const SERVER_RESTART_RULES: [&str; 3] = ["api-unreachable", "node-status-failing", "tunnel-broken"];
 
 /// How long a start may take on a busy host, where single requests time out.
-const SLOW_START: Duration = Duration::from_mins(5);
+const SLOW_START_GRACE: Duration = Duration::from_mins(5);
 
 /// How long one of k3s's own keys must stay empty. k3s fills a new key file at once.
 const EMPTY_KEY_WAIT: Duration = Duration::from_secs(15);
@@ -139,24 +139,24 @@ pub struct Finding {
     /// The [name](cause) that tells this fault from others, if it has one.
     pub(crate) fault_name: Option<String>,
     /// The signature of a crash loop's fatal line that only one run has logged. A rule may match once it repeats.
-    new_fatal: Option<String>,
+    unrepeated_fatal: Option<String>,
     /// The run of a crash loop that has exited without a fatal line. The journal may have lost that line.
-    silent_run: Option<Incarnation>,
+    run_without_fatal: Option<Incarnation>,
     /// Whether the rule names the cause, or finds it outside k3s.
     pub(crate) is_explained: bool,
     /// Whether `says` has a cause from the log in place of the rule's own advice.
-    has_hint: bool,
+    has_cause_from_log: bool,
     /// The cause that the repair step should remove, if known.
-    lasting: Option<RepairCause>,
+    repair_cause: Option<RepairCause>,
     /// Whether systemd reports that k3s exited.
-    ended: bool,
+    has_exited: bool,
     /// Whether the rule matched only because of how earlier runs ended.
-    pub(crate) is_inherited: bool,
+    pub(crate) is_about_earlier_runs: bool,
     /// Whether any rule with a veto matches. Set only for the class UNKNOWN.
     pub(crate) is_vetoed: bool,
     /// Consecutive failing samples are counted per fault class. This is the class that this sample counts towards, if
     /// any.
-    counts: Option<FaultClass>,
+    streak_class: Option<FaultClass>,
     /// The log line that the rule matched or, failing that, the most significant error line.
     log_line: Option<String>,
     /// The last fatal or error line that k3s logged before it exited.
@@ -179,15 +179,15 @@ impl Finding {
             detail: String::new(),
             withheld: None,
             fault_name: None,
-            new_fatal: None,
-            silent_run: None,
+            unrepeated_fatal: None,
+            run_without_fatal: None,
             is_explained: false,
-            has_hint: false,
-            lasting: None,
-            ended: false,
-            is_inherited: false,
+            has_cause_from_log: false,
+            repair_cause: None,
+            has_exited: false,
+            is_about_earlier_runs: false,
             is_vetoed: false,
-            counts: None,
+            streak_class: None,
             log_line: None,
             exit_line: None,
         }
@@ -198,25 +198,32 @@ impl Finding {
         self.verdict == Verdict::Down && self.act != RuleAction::None && self.class.is_some_and(FaultClass::is_votable)
     }
 
-    /// The part of the finding that [`SampleHistory`] keeps.
+    /// The part of the finding that [`SampleHistory`] keeps: whether k3s is healthy or has exited, the cause that a
+    /// repair is being requested for, and a cause that has outlasted its repair.
     pub fn noted(&self) -> FindingSummary<'_> {
         let requests_repair = self.act != RuleAction::None;
         let is_about_to_request = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
-        let asked = if requests_repair || is_about_to_request { self.lasting.as_ref() } else { None };
-        let in_vain = if self.class.is_none() { self.lasting.as_ref() } else { None };
+        let asked = if requests_repair || is_about_to_request { self.repair_cause.as_ref() } else { None };
+        let in_vain = if self.class.is_none() { self.repair_cause.as_ref() } else { None };
 
-        FindingSummary { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
+        FindingSummary {
+            well: self.verdict == Verdict::Up,
+            unwell: self.streak_class,
+            ended: self.has_exited,
+            asked,
+            in_vain,
+        }
     }
 }
 
 /// The whole log line that [`Finding::detail`] quotes. Untrusted text with secrets masked.
-pub fn log_line(finding: &Finding) -> Option<&str> {
+pub fn quoted_log_line(finding: &Finding) -> Option<&str> {
     finding.log_line.as_deref()
 }
 
 /// Adds a finding and its sample to `history`.
 pub fn record_finding(finding: &Finding, history: &mut SampleHistory, sample: &Sample, unit: &UnitState) {
-    history.count_restarts(unit, sample.at);
+    history.record_unseen_crash(unit, sample.at);
     history.record(sample, finding.noted(), finding.exit_line.as_deref());
 }
 
@@ -256,7 +263,7 @@ pub struct SampleClassifier {
 /// The finding of the chosen rule. It may still be withheld if later checks find the evidence incomplete.
 struct DraftFinding {
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
-    soft: bool,
+    needs_confirmation: bool,
     /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
     is_outdated: bool,
     /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
@@ -265,53 +272,67 @@ struct DraftFinding {
 }
 
 impl DraftFinding {
-    fn new<'f>(chosen: &RuleMatch<'_, 'f>, matches: &RuleMatcher<'_, 'f>) -> Self {
-        let RuleMatcher { table, facts, .. } = matches;
-        let RuleMatch { rule, quote, .. } = *chosen;
-        let FindingText { says, has_hint, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
-            FindingText::new(chosen, matches);
+    /// Builds the finding of the `chosen` rule, with its texts and what the later checks need to know about it.
+    fn new<'f>(chosen: &RuleMatch<'_, 'f>, matcher: &RuleMatcher<'_, 'f>) -> Self {
+        let RuleMatcher { table, facts, .. } = matcher;
+        let RuleMatch { rule, matched_line: quote, .. } = *chosen;
+        let FindingText {
+            says,
+            has_cause_from_log: has_hint,
+            detail,
+            log_line,
+            exit_line,
+            is_of_earlier_run,
+            is_outdated,
+        } = FindingText::new(chosen, matcher);
 
-        let lasting = match rule.act {
-            RuleAction::PlannedRestart => rule.when.lasting_cause(facts),
+        let repair_cause = match rule.act {
+            RuleAction::PlannedRestart => rule.when.expiring_certificate_cause(facts),
             RuleAction::MoveAside => Some(RepairCause::Empty(facts.sample.empty_files.clone())),
             RuleAction::None | RuleAction::Restart | RuleAction::CopyAside => None,
         };
         let fault_name = if is_outdated {
             Some(NO_RULE.to_owned())
         } else {
-            cause::name_fault(matches, chosen, exit_line, lasting.as_ref())
+            cause::name_fault(matcher, chosen, exit_line, repair_cause.as_ref())
         };
 
         let detected = table.detected_condition(rule);
-        let ended = facts.unit.has_exited();
-        let on_error_line = matches!(quote, Some(MatchedLine::Error(_)));
+        let has_exited = facts.unit.has_exited();
+        let matched_error_line = matches!(quote, Some(MatchedLine::Error(_)));
         let is_unknown = rule.class == Some(FaultClass::Unknown);
-        let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
+        let is_first_with_this_fatal = facts.runs_with_same_fatal == 1 && facts.unit != UnitWord::Failed;
         let is_unexplained_loop = is_unknown && cause::matches_any_exit(table, rule);
         let is_silent_exit = facts.unit == UnitWord::AutoRestart && facts.fatal_line().is_none();
         let is_about_earlier_runs = detected == Some(DetectedCondition::CrashLoop) || rule.when.ended_runs.is_some();
 
         let finding = Finding {
             row: if is_outdated { NO_RULE.to_owned() } else { rule.name.clone() },
-            act: if on_error_line { RuleAction::None } else { rule.act },
+            act: if matched_error_line { RuleAction::None } else { rule.act },
             frozen: rule.frozen,
             says,
             detail,
             fault_name,
-            new_fatal: if is_unexplained_loop && may_repeat { facts.fatal_line().map(signature) } else { None },
-            silent_run: if is_unexplained_loop && is_silent_exit { facts.sample.run } else { None },
-            is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
-            has_hint,
-            lasting,
-            ended,
-            is_inherited: !ended && (is_of_earlier_run || is_about_earlier_runs),
-            is_vetoed: is_unknown && matches.first_veto().is_some(),
+            unrepeated_fatal: if is_unexplained_loop && is_first_with_this_fatal {
+                facts.fatal_line().map(signature)
+            } else {
+                None
+            },
+            run_without_fatal: if is_unexplained_loop && is_silent_exit { facts.sample.run } else { None },
+            is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific_rule(rule),
+            has_cause_from_log: has_hint,
+            repair_cause,
+            has_exited,
+            is_about_earlier_runs: !has_exited && (is_of_earlier_run || is_about_earlier_runs),
+            is_vetoed: is_unknown && matcher.first_veto().is_some(),
             log_line: log_line.map(str::to_owned),
-            exit_line: matches.exit_line().map(str::to_owned),
+            exit_line: matcher.exit_line().map(str::to_owned),
             ..Finding::unknown()
         };
-        let soft = rule.when.is_soft() || detected.is_some_and(DetectedCondition::is_soft) || (on_error_line && !ended);
-        Self { soft, is_outdated, finding }
+        let needs_confirmation = rule.when.is_soft()
+            || detected.is_some_and(DetectedCondition::needs_confirmation)
+            || (matched_error_line && !has_exited);
+        Self { needs_confirmation, is_outdated, finding }
     }
 }
 
@@ -324,7 +345,9 @@ impl SampleClassifier {
         &self.table
     }
 
-    /// Classifies a sample. The same sample may be classified again when the unit's state changes.
+    /// Classifies a sample by the steps in the module's documentation: chooses a rule, withholds it if the evidence is
+    /// incomplete, and pages in place of a repair that has already failed. The same sample may be classified again when
+    /// the unit's state changes.
     pub fn classify(
         &self,
         now: Timestamp,
@@ -332,72 +355,86 @@ impl SampleClassifier {
         unit: ObservedUnit<'_>,
         history: &SampleHistory,
     ) -> Finding {
-        let reading = classify_unit(unit.state, unit.exit_zero, now);
+        let unit_reading = classify_unit(unit.state, unit.exit_zero, now);
         let run = unit.state.incarnation;
         if sample.run != Some(run) {
-            return unusable_sample_finding(reading, Withheld::OtherRun);
+            return unusable_sample_finding(unit_reading, Withheld::OtherRun);
         }
 
-        let unit_word = UnitWord::of(unit.state, reading);
+        let unit_word = UnitWord::of(unit.state, unit_reading);
         let last_error = sample.run_log().and_then(|log| log.last_error.as_deref());
+        let (crash_count, _) = history.recent_crashes(sample, unit_word.has_exited());
         let facts = RuleFacts {
             sample,
             unit: unit_word,
             role: self.config.role,
-            last_words: history.applicable_fatal(sample),
-            same_fatal: history.fatal_repeats(sample),
-            ended_runs: history.runs_ended(sample),
-            in_window: self.config.window.is_none_or(|window| window.contains(sample.unix, self.config.turn)),
+            applicable_fatal: history.applicable_fatal(sample),
+            runs_with_same_fatal: history.count_runs_with_same_fatal(sample),
+            ended_runs: history.count_exits_since_healthy(sample),
+            is_in_maintenance_window: self
+                .config
+                .window
+                .is_none_or(|window| window.contains(sample.unix, self.config.turn)),
             turn: self.config.turn,
-            answered: history.answered(),
-            same_last_error: last_error.map_or(0, |line| history.same_exit_count(sample, line)),
-            crashes: history.recent_crashes(sample, unit_word.has_exited()).0.try_into().unwrap_or(u32::MAX),
+            last_answering_runs: history.answered(),
+            runs_with_same_last_error: last_error.map_or(0, |line| history.same_exit_count(sample, line)),
+            recent_crash_count: crash_count.try_into().unwrap_or(u32::MAX),
         };
         let exit = unit.state.last_exit;
-        let matches = RuleMatcher { table: &self.table, facts, history, reading, exit, grace: self.config.grace };
-        let Some(chosen) = matches.choose_rule() else {
-            return unusable_sample_finding(reading, Withheld::Doubt("no rule matches".into()));
+        let matcher =
+            RuleMatcher { table: &self.table, facts, history, unit_reading, last_exit: exit, grace: self.config.grace };
+        let Some(chosen) = matcher.choose_rule() else {
+            return unusable_sample_finding(unit_reading, Withheld::Doubt("no rule matches".into()));
         };
         let rule = chosen.rule;
-        let DraftFinding { soft, is_outdated, finding } = DraftFinding::new(&chosen, &matches);
+        let DraftFinding { needs_confirmation, is_outdated, finding } = DraftFinding::new(&chosen, &matcher);
 
-        let tried = finding.lasting.as_ref().filter(|cause| {
+        // The cause that the rule's repair step should remove, if that step has already run.
+        let tried_cause = finding.repair_cause.as_ref().filter(|cause| {
             history.step_took_effect(cause, sample)
                 || (history.has_found(run) && was_renewal_due_at_start(rule, &facts, unit.state))
         });
-        let renewal_has_failed = tried.is_some() && rule.act == RuleAction::PlannedRestart && facts.is_healthy();
+        let renewal_has_failed = tried_cause.is_some() && rule.act == RuleAction::PlannedRestart && facts.is_healthy();
         let class = if renewal_has_failed { None } else { rule.class };
-        let counts = class.filter(|class| soft || *class == FaultClass::Broken);
-        let samples = counts.map_or(0, |class| history.consecutive_samples(sample, run, class));
+        let streak_class = class.filter(|class| needs_confirmation || *class == FaultClass::Broken);
+        let streak_length = streak_class.map_or(0, |class| history.consecutive_samples(sample, run, class));
 
         let quotes_earlier_run = rule.when.asks_last_words() && facts.is_fatal_from_earlier_run();
-        let ended = matches!(reading, UnitReading::Crashed(_));
+        let has_crashed = matches!(unit_reading, UnitReading::Crashed(_));
         // The fatal line may yet name the cause of a fault that is paged as unknown.
         let is_unexplained = class == Some(FaultClass::Unknown) && rule.page;
         let needs_fatal_line = class == Some(FaultClass::Crash) || rule.when.asks_last_words() || is_unexplained;
+        if has_crashed && needs_fatal_line && sample.at < unit.since {
+            return withheld_finding(finding, unit_reading, Withheld::TooOld, streak_class);
+        }
+
         let withheld = match class {
-            _ if ended && needs_fatal_line && sample.at < unit.since => Some(Withheld::TooOld),
-            Some(FaultClass::Crash) => (!ended).then_some(Withheld::NotEnded),
+            Some(FaultClass::Crash) => (!has_crashed).then_some(Withheld::NotEnded),
             Some(FaultClass::Broken) if quotes_earlier_run => {
                 Some(Withheld::Doubt("the fatal line is from the previous run".into()))
             }
             Some(FaultClass::Broken) if rule.act == RuleAction::MoveAside && sample.has_empty_own_key() => self
-                .withhold_if_incomplete(sample, unit.state, reading)
-                .or_else(|| self.withhold_for_empty_key(history.empty_key_duration(sample), samples)),
+                .withhold_if_incomplete(sample, unit.state, unit_reading)
+                .or_else(|| self.withhold_for_empty_key(history.empty_key_duration(sample), streak_length)),
             Some(FaultClass::Broken) => self
-                .withhold_if_incomplete(sample, unit.state, reading)
-                .or_else(|| self.withhold_if_too_soon(sample, samples)),
-            _ if matches.is_stray_symptom(&chosen) && self.config.grace < SLOW_START => {
-                sample.age.filter(|age| *age < SLOW_START).map(|age| Withheld::Grace { age, grace: SLOW_START })
-            }
+                .withhold_if_incomplete(sample, unit.state, unit_reading)
+                .or_else(|| self.withhold_if_too_soon(sample, streak_length)),
+            // A slow start may log an error once or twice, and still succeed.
+            _ if matcher.is_stray_symptom(&chosen) && self.config.grace < SLOW_START_GRACE => sample
+                .age
+                .filter(|age| *age < SLOW_START_GRACE)
+                .map(|age| Withheld::Grace { age, grace: SLOW_START_GRACE }),
             // This class normally pages at once. But an etcd election fails a sample or two, and the first failed
             // sample has not yet probed the `others`.
             Some(FaultClass::Environment)
-                if soft && sample.readyz.fails() && sample.age.is_some() && !self.config.others.is_empty() =>
+                if needs_confirmation
+                    && sample.readyz.fails()
+                    && sample.age.is_some()
+                    && !self.config.others.is_empty() =>
             {
-                self.withhold_if_too_soon(sample, samples)
+                self.withhold_if_too_soon(sample, streak_length)
             }
-            _ if counts.is_some() => sample.age.and_then(|age| self.withhold_during_grace(age)),
+            _ if streak_class.is_some() => sample.age.and_then(|age| self.withhold_during_grace(age)),
             // k3s rewrites these files as it starts, and the collector may have read them before that.
             None if rule.class.is_none() && rule.page && rule.when.depends_on_key_files() => {
                 sample.age.filter(|age| *age < FRESH).map(|age| Withheld::Grace { age, grace: FRESH })
@@ -405,22 +442,23 @@ impl SampleClassifier {
             _ => None,
         };
         if let Some(withheld) = withheld {
-            return withheld_finding(finding, reading, withheld, counts);
+            return withheld_finding(finding, unit_reading, withheld, streak_class);
         }
 
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
         let is_brief =
-            self.table.detected_condition(rule).is_some_and(|detected| detected.is_brief(&rule.name, sample))
-                || (sample.awaits_server && SERVER_SYMPTOMS.contains(&rule.name.as_str()));
-        let confirmed = !is_brief && (counts.is_none() || samples >= self.config.failed_looks);
+            self.table.detected_condition(rule).is_some_and(|detected| detected.may_still_pass(&rule.name, sample))
+                || (sample.awaits_server && SERVER_RESTART_RULES.contains(&rule.name.as_str()));
+        let is_confirmed = !is_brief && (streak_class.is_none() || streak_length >= self.config.failed_looks);
 
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
         // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
         // has run, and only the warden knows whether it has.
-        let restarts = matches!(rule.act, RuleAction::Restart | RuleAction::PlannedRestart);
-        let repeated_fatal = if restarts && facts.same_fatal >= 2 { facts.fatal_line().map(signature) } else { None };
-        let came_back = if rule.moves() { tried.map(RepairCause::to_string).or(repeated_fatal) } else { None };
+        let requests_restart = matches!(rule.act, RuleAction::Restart | RuleAction::PlannedRestart);
+        let repeated_fatal =
+            if requests_restart && facts.runs_with_same_fatal >= 2 { facts.fatal_line().map(signature) } else { None };
+        let came_back = if rule.moves() { tried_cause.map(RepairCause::to_string).or(repeated_fatal) } else { None };
 
         // A fault that returns after its repair normally pages, but not during the start-up grace period. Just after a
         // restart to renew k3s's certificates, the sample may still show the old ones.
@@ -429,37 +467,43 @@ impl SampleClassifier {
         Finding {
             class,
             verdict: verdict_for_class(class),
-            evidence: match (class, reading) {
+            evidence: match (class, unit_reading) {
                 (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => {
                     EvidenceStrength::Hard
                 }
                 _ => EvidenceStrength::Soft,
             },
-            reason: rule_reason.unwrap_or_else(|| default_reason(class, reading)),
+            reason: rule_reason.unwrap_or_else(|| default_reason(class, unit_reading)),
             act: if came_back.is_some() { RuleAction::None } else { finding.act },
-            page: (rule.page && confirmed) || (came_back.is_some() && !is_in_grace),
+            page: (rule.page && is_confirmed) || (came_back.is_some() && !is_in_grace),
             withheld: came_back.map(|cause| Withheld::CameBack { cause }),
-            counts,
+            streak_class,
             ..finding
         }
     }
 
     /// The reason, if any, why the sample cannot prove that k3s itself is at fault.
-    fn withhold_if_incomplete(&self, sample: &Sample, state: &UnitState, reading: UnitReading) -> Option<Withheld> {
-        let runs = reading == UnitReading::Running || state.activity == Activity::Activating;
-        if !runs || matches!(reading, UnitReading::Operator(_)) {
+    fn withhold_if_incomplete(
+        &self,
+        sample: &Sample,
+        state: &UnitState,
+        unit_reading: UnitReading,
+    ) -> Option<Withheld> {
+        let is_running_or_starting = unit_reading == UnitReading::Running || state.activity == Activity::Activating;
+        if !is_running_or_starting || matches!(unit_reading, UnitReading::Operator(_)) {
             return Some(Withheld::NotRunning);
         }
         if state.job_pending && state.is_running() {
             return Some(Withheld::JobPending);
         }
 
-        let fails = EndpointWord::all_results(sample).any(|(_, probe)| probe.fails());
+        let any_probe_fails = EndpointWord::all_results(sample).any(|(_, probe)| probe.fails());
         for (port, probe) in EndpointWord::all_results(sample) {
             match probe {
                 // If another probe fails, ignore a listener on the kubelet or kube-proxy port that cannot be verified
                 // as k3s. Any process can bind those ports while k3s is down, and that must not block the repair.
-                Probe::Stranger if fails && matches!(port, EndpointWord::Kubelet | EndpointWord::KubeProxy) => {}
+                Probe::Stranger
+                    if any_probe_fails && matches!(port, EndpointWord::Kubelet | EndpointWord::KubeProxy) => {}
                 Probe::Stranger => return Some(Withheld::Doubt(format!("an unverified process answers for {port}"))),
                 Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be probed: {why}"))),
                 Probe::Off | Probe::Status { .. } | Probe::Refused | Probe::TimedOut => {}
@@ -476,29 +520,30 @@ impl SampleClassifier {
         None
     }
 
-    /// Withholds a finding until the grace period is over and enough consecutive `samples` have failed.
-    fn withhold_if_too_soon(&self, sample: &Sample, samples: u32) -> Option<Withheld> {
+    /// Withholds a finding until the grace period is over and enough consecutive `failed_samples` have failed.
+    fn withhold_if_too_soon(&self, sample: &Sample, failed_samples: u32) -> Option<Withheld> {
         if let Some(in_grace) = self.withhold_during_grace(sample.age.unwrap_or_default()) {
             return Some(in_grace);
         }
 
         let wanted = self.config.failed_looks;
-        (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted })
+        (failed_samples < wanted).then_some(Withheld::FewLooks { seen: failed_samples, wanted })
     }
 
     /// Withholds the repair of an empty key until it has been empty for [`EMPTY_KEY_WAIT`] and enough consecutive
-    /// `samples` have failed, including those taken during the wait. k3s cannot start with an empty key, so the whole
-    /// grace period need not pass.
-    fn withhold_for_empty_key(&self, empty_for: Duration, samples: u32) -> Option<Withheld> {
+    /// `failed_samples` have failed, including those taken during the wait. k3s cannot start with an empty key, so the
+    /// whole grace period need not pass.
+    fn withhold_for_empty_key(&self, empty_for: Duration, failed_samples: u32) -> Option<Withheld> {
         let mut wanted = self.config.failed_looks;
         if empty_for < EMPTY_KEY_WAIT.min(self.config.grace) {
-            wanted = wanted.max(samples + 1);
+            // However many samples have failed, ask for one more.
+            wanted = wanted.max(failed_samples + 1);
         }
-        (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted })
+        (failed_samples < wanted).then_some(Withheld::FewLooks { seen: failed_samples, wanted })
     }
 
-    fn withhold_during_grace(&self, age: Duration) -> Option<Withheld> {
-        (age < self.config.grace).then_some(Withheld::Grace { age, grace: self.config.grace })
+    fn withhold_during_grace(&self, k3s_uptime: Duration) -> Option<Withheld> {
+        (k3s_uptime < self.config.grace).then_some(Withheld::Grace { age: k3s_uptime, grace: self.config.grace })
     }
 }
 
@@ -526,6 +571,7 @@ const fn unit_reason(reading: UnitReading) -> Option<Reason> {
     }
 }
 
+/// The reason code for a rule that names none: from the fault class, or else from the unit's state.
 fn default_reason(class: Option<FaultClass>, reading: UnitReading) -> Reason {
     match class {
         None => Reason::Running,
@@ -545,24 +591,32 @@ fn unusable_sample_finding(reading: UnitReading, withheld: Withheld) -> Finding 
 }
 
 /// Turns the finding `matched` into one that requests no repair, for the reason `withheld`.
-fn withheld_finding(matched: Finding, reading: UnitReading, withheld: Withheld, counts: Option<FaultClass>) -> Finding {
+fn withheld_finding(
+    matched: Finding,
+    reading: UnitReading,
+    withheld: Withheld,
+    streak_class: Option<FaultClass>,
+) -> Finding {
     let reason = match &withheld {
         Withheld::Grace { .. } => Reason::Grace,
         Withheld::FewLooks { .. } => Reason::ProbeFailed,
         Withheld::JobPending => Reason::JobPending,
-        _ if matches!(reading, UnitReading::Crashed(_)) => Reason::CannotSee,
-        _ => unit_reason(reading).unwrap_or(Reason::CannotSee),
+        _ => match reading {
+            UnitReading::Running | UnitReading::Crashed(_) => Reason::CannotSee,
+            UnitReading::Operator(reason) | UnitReading::Unknown(reason) => reason,
+        },
     };
 
     // This sample extends the run of consecutive failures only if the repair is withheld because that run is still too
     // short (`FewLooks`). An incomplete sample, or one within the grace period, does not.
-    let counts = if matches!(withheld, Withheld::FewLooks { .. }) { counts } else { None };
+    let streak_class = if matches!(withheld, Withheld::FewLooks { .. }) { streak_class } else { None };
 
     // This agent needs more samples before it reports the fault, but other agents may be a sample ahead and approve a
     // restart. If that restart is to renew a certificate, this agent must record it as tried, so keep that cause in the
     // finding.
-    let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, RepairCause::Ends { .. }));
-    Finding { reason, act: RuleAction::None, withheld: Some(withheld), lasting, counts, ..matched }
+    let repair_cause =
+        matched.repair_cause.filter(|cause| streak_class.is_some() && matches!(cause, RepairCause::Ends { .. }));
+    Finding { reason, act: RuleAction::None, withheld: Some(withheld), repair_cause, streak_class, ..matched }
 }
 
 #[cfg(test)]

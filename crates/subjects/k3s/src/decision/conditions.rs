@@ -19,6 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Incarnation;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CertificateKind {
+    Leaf,
+    Ca,
+}
+
 /// The inputs that conditions are evaluated against.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RuleFacts<'a> {
@@ -26,21 +32,21 @@ pub(crate) struct RuleFacts<'a> {
     pub unit: UnitWord,
     pub role: NodeRole,
     /// The fatal line, if it applies to the sampled invocation of k3s.
-    pub last_words: Option<&'a Fatal>,
-    /// How many invocations of k3s logged the same fatal line as the `last_words` field holds.
-    pub same_fatal: u32,
+    pub applicable_fatal: Option<&'a Fatal>,
+    /// How many invocations of k3s logged that same fatal line.
+    pub runs_with_same_fatal: u32,
     /// How many times k3s has exited since it was last healthy.
     pub ended_runs: u32,
     /// Whether the maintenance window is open.
-    pub in_window: bool,
+    pub is_in_maintenance_window: bool,
     /// This node's time offset for planned restarts, which keeps nodes from restarting together.
     pub turn: RestartTurn,
     /// For each port, the last invocation of k3s in which the port responded.
-    pub answered: &'a BTreeMap<EndpointWord, Incarnation>,
+    pub last_answering_runs: &'a BTreeMap<EndpointWord, Incarnation>,
     /// How many recent invocations of k3s ended with the same error line as the sampled one.
-    pub same_last_error: u32,
+    pub runs_with_same_last_error: u32,
     /// How many times k3s crashed recently.
-    pub crashes: u32,
+    pub recent_crash_count: u32,
 }
 
 impl<'a> RuleFacts<'a> {
@@ -57,7 +63,7 @@ impl<'a> RuleFacts<'a> {
     /// that exited. If k3s is running but unhealthy, it must come from an earlier invocation, because the current one
     /// has not died of it. While k3s is starting, a line from any invocation counts.
     pub fn fatal_line(&self) -> Option<&'a str> {
-        let fatal = self.last_words?;
+        let fatal = self.applicable_fatal?;
         let applies = match self.unit {
             UnitWord::Active => !self.is_healthy() && !self.is_from_sampled_run(fatal),
             UnitWord::Activating => true,
@@ -87,7 +93,7 @@ impl<'a> RuleFacts<'a> {
     /// Whether the fatal line (the log line that explains an exit) comes from an earlier invocation of k3s than the
     /// sampled one.
     pub fn is_fatal_from_earlier_run(&self) -> bool {
-        self.last_words.is_some_and(|fatal| !self.is_from_sampled_run(fatal))
+        self.applicable_fatal.is_some_and(|fatal| !self.is_from_sampled_run(fatal))
     }
 
     fn is_from_sampled_run(&self, fatal: &Fatal) -> bool {
@@ -96,7 +102,7 @@ impl<'a> RuleFacts<'a> {
 
     /// Whether `port` has responded at any time during the sampled invocation of k3s.
     fn has_answered(&self, port: EndpointWord) -> bool {
-        self.sample.run.is_some_and(|run| self.answered.get(&port) == Some(&run))
+        self.sample.run.is_some_and(|run| self.last_answering_runs.get(&port) == Some(&run))
     }
 
     /// Whether there is evidence that the datastore works. Any one of these is enough: `/readyz` passes, its failing
@@ -119,7 +125,8 @@ impl<'a> RuleFacts<'a> {
     }
 
     /// The CA or leaf certificate that expires first, if it has expired or does so `within` this time.
-    fn expiring_certificate(&self, is_ca: bool, within: Duration) -> Option<&Certificate> {
+    fn expiring_certificate(&self, kind: CertificateKind, within: Duration) -> Option<&Certificate> {
+        let is_ca = kind == CertificateKind::Ca;
         let deadline = self.sample.unix.saturating_add(within.as_secs());
         let certificates = self.sample.certificates.iter().filter(|certificate| certificate.is_ca == is_ca);
         certificates
@@ -131,8 +138,9 @@ impl<'a> RuleFacts<'a> {
 impl RuleConditions {
     /// If all conditions hold, returns a description of the evidence for each, and the log line that matched.
     pub(crate) fn evaluate<'a>(&self, facts: &RuleFacts<'a>) -> Option<(Vec<String>, Option<MatchedLine<'a>>)> {
-        let mut why = Vec::new();
-        if !self.unit_holds(facts, &mut why) || !self.probes_hold(facts.sample, &mut why) {
+        let mut evidence = Vec::new();
+        if !self.unit_conditions_hold(facts, &mut evidence) || !self.probe_conditions_hold(facts.sample, &mut evidence)
+        {
             return None;
         }
         if !self.answered.iter().all(|port| facts.has_answered(*port)) {
@@ -142,16 +150,16 @@ impl RuleConditions {
         if self.fatal_line.is_some_and(|wanted| wanted != facts.fatal_line().is_some()) {
             return None;
         }
-        let quote = if self.asks_last_words() { Some(self.matching_line(facts, &mut why)?) } else { None };
+        let quote = if self.asks_last_words() { Some(self.matching_line(facts, &mut evidence)?) } else { None };
 
-        if !self.host_holds(facts, &mut why) || !self.certificates_hold(facts, &mut why) {
+        if !self.host_conditions_hold(facts, &mut evidence) || !self.certificate_conditions_hold(facts, &mut evidence) {
             return None;
         }
-        Some((why, quote))
+        Some((evidence, quote))
     }
 
-    /// Whether the conditions on the node's role and on the unit hold. Adds their evidence to `why`.
-    fn unit_holds(&self, facts: &RuleFacts<'_>, why: &mut Vec<String>) -> bool {
+    /// Whether the conditions on the node's role and on the unit hold. Adds their evidence to `evidence`.
+    fn unit_conditions_hold(&self, facts: &RuleFacts<'_>, evidence: &mut Vec<String>) -> bool {
         if self.role.is_some_and(|role| role != facts.role) {
             return false;
         }
@@ -160,39 +168,39 @@ impl RuleConditions {
             if !self.unit.contains(&facts.unit) {
                 return false;
             }
-            why.push(format!("the unit is {}", facts.unit));
+            evidence.push(format!("the unit is {}", facts.unit));
         }
 
-        if let Some(least) = self.older_than {
-            let Some(age) = facts.sample.age.filter(|age| *age >= least) else { return false };
-            why.push(format!("for {} s", age.as_secs()));
+        if let Some(minimum) = self.older_than {
+            let Some(age) = facts.sample.age.filter(|age| *age >= minimum) else { return false };
+            evidence.push(format!("for {} s", age.as_secs()));
         }
 
-        if let Some(least) = self.ended_runs {
-            if facts.ended_runs < least {
+        if let Some(minimum) = self.ended_runs {
+            if facts.ended_runs < minimum {
                 return false;
             }
             let runs = if facts.ended_runs == 1 { "run" } else { "runs" };
-            why.push(format!("{} {runs} ended since it was last healthy", facts.ended_runs));
+            evidence.push(format!("{} {runs} ended since it was last healthy", facts.ended_runs));
         }
         true
     }
 
-    /// Whether the conditions on probe results and on the node's readiness hold. Adds their evidence to `why`.
-    fn probes_hold(&self, sample: &Sample, why: &mut Vec<String>) -> bool {
+    /// Whether the conditions on probe results and on the node's readiness hold. Adds their evidence to `evidence`.
+    fn probe_conditions_hold(&self, sample: &Sample, evidence: &mut Vec<String>) -> bool {
         for (port, wanted) in &self.ports {
             let probe = port.result_in(sample);
             if !matches_any(wanted, probe) {
                 return false;
             }
-            why.push(format!("{port} {}", describe_probe(probe)));
+            evidence.push(format!("{port} {}", describe_probe(probe)));
         }
 
         if !self.any.is_empty() {
             let found = EndpointWord::all_results(sample).find(|(_, probe)| matches_any(&self.any, probe));
             let Some((port, probe)) = found else { return false };
             if !self.ports.contains_key(&port) {
-                why.push(format!("{port} {}", describe_probe(probe)));
+                evidence.push(format!("{port} {}", describe_probe(probe)));
             }
         }
 
@@ -205,7 +213,7 @@ impl RuleConditions {
             let Some(found) = api.into_iter().find(|port| matches_any(&self.api, port.result_in(sample))) else {
                 return false;
             };
-            why.push(format!("{found} {}", describe_probe(found.result_in(sample))));
+            evidence.push(format!("{found} {}", describe_probe(found.result_in(sample))));
         }
 
         if let Some(checks) = &self.checks {
@@ -214,7 +222,7 @@ impl RuleConditions {
                 return false;
             }
             if !failed.is_empty() {
-                why.push(format!("failed checks: {}", failed.join(", ")));
+                evidence.push(format!("failed checks: {}", failed.join(", ")));
             }
         }
 
@@ -222,39 +230,39 @@ impl RuleConditions {
             if sample.node_ready != Some(ready) {
                 return false;
             }
-            why.push(format!("the node is {}", if ready { "Ready" } else { "not Ready" }));
+            evidence.push(format!("the node is {}", if ready { "Ready" } else { "not Ready" }));
         }
         true
     }
 
     /// Finds the k3s log line that matches this rule. The fatal line is tried first. If k3s exited without one, its
     /// last error line is tried. Finally, any current error line may match.
-    fn matching_line<'a>(&self, facts: &RuleFacts<'a>, why: &mut Vec<String>) -> Option<MatchedLine<'a>> {
+    fn matching_line<'a>(&self, facts: &RuleFacts<'a>, evidence: &mut Vec<String>) -> Option<MatchedLine<'a>> {
         let often_enough = |runs: u32| self.same_fatal.is_none_or(|least| runs >= least);
         let exits = [
-            (facts.fatal_line().map(MatchedLine::Fatal), facts.same_fatal),
-            (facts.last_error().map(MatchedLine::Error), facts.same_last_error),
+            (facts.fatal_line().map(MatchedLine::Fatal), facts.runs_with_same_fatal),
+            (facts.last_error().map(MatchedLine::Error), facts.runs_with_same_last_error),
         ];
         for (quote, runs) in exits {
             let Some(quote) = quote else { continue };
-            let fits = self.fatal.as_ref().is_none_or(|pattern| pattern.is_match(quote.line()));
-            if fits && often_enough(runs) {
+            let matches_pattern = self.fatal.as_ref().is_none_or(|pattern| pattern.is_match(quote.line()));
+            if matches_pattern && often_enough(runs) {
                 if self.same_fatal.is_some() {
-                    why.push(format!("{runs} runs ended with this error"));
+                    evidence.push(format!("{runs} runs ended with this error"));
                 }
                 return Some(quote);
             }
         }
 
         let patterns = self.fatal.as_ref()?;
-        let counts = |error: &&ErrorLine| match facts.unit {
+        let is_relevant = |error: &&ErrorLine| match facts.unit {
             UnitWord::Active if facts.is_healthy() && !facts.sample.is_degraded() => {
                 patterns.even_if_healthy && error.is_repeating()
             }
             UnitWord::Active => error.is_current(),
             // k3s is still starting, so every error since its last progress message counts.
             UnitWord::Activating => true,
-            UnitWord::Failed | UnitWord::AutoRestart => error.is_current() && often_enough(facts.crashes),
+            UnitWord::Failed | UnitWord::AutoRestart => error.is_current() && often_enough(facts.recent_crash_count),
             _ => false,
         };
 
@@ -262,27 +270,27 @@ impl RuleConditions {
         facts
             .errors()
             .iter()
-            .filter(counts)
+            .filter(is_relevant)
             .filter(|error| pattern.is_match(&error.line))
             .min_by_key(|error| !error.is_recent())
             .map(|error| MatchedLine::Error(&error.line))
     }
 
     /// Whether the conditions on disks, the clock, empty files, other servers, the datastore and the maintenance window
-    /// hold. Adds their evidence to `why`.
-    fn host_holds(&self, facts: &RuleFacts<'_>, why: &mut Vec<String>) -> bool {
+    /// hold. Adds their evidence to `evidence`.
+    fn host_conditions_hold(&self, facts: &RuleFacts<'_>, evidence: &mut Vec<String>) -> bool {
         let sample = facts.sample;
-        if let Some(least) = self.free_bytes_below {
-            let full = |mount: &&Mount| mount.free_bytes < full_threshold(mount, least, mount.bytes);
-            let Some(Mount { path, free_bytes, .. }) = sample.mounts.iter().find(full) else { return false };
-            why.push(format!("{} has {} KiB left", path.display(), free_bytes / 1024));
+        if let Some(threshold) = self.free_bytes_below {
+            let is_full = |mount: &&Mount| mount.free_bytes < full_threshold(mount, threshold, mount.bytes);
+            let Some(Mount { path, free_bytes, .. }) = sample.mounts.iter().find(is_full) else { return false };
+            evidence.push(format!("{} has {} KiB left", path.display(), free_bytes / 1024));
         }
 
-        if let Some(least) = self.free_inodes_below {
-            let full =
-                |mount: &&Mount| mount.inodes > 0 && mount.free_inodes < full_threshold(mount, least, mount.inodes);
-            let Some(Mount { path, free_inodes, .. }) = sample.mounts.iter().find(full) else { return false };
-            why.push(format!("{} has {free_inodes} inodes left", path.display()));
+        if let Some(threshold) = self.free_inodes_below {
+            let is_full =
+                |mount: &&Mount| mount.inodes > 0 && mount.free_inodes < full_threshold(mount, threshold, mount.inodes);
+            let Some(Mount { path, free_inodes, .. }) = sample.mounts.iter().find(is_full) else { return false };
+            evidence.push(format!("{} has {free_inodes} inodes left", path.display()));
         }
 
         if let Some(wanted) = self.disk_read_only {
@@ -290,14 +298,14 @@ impl RuleConditions {
             if found.is_some() != wanted {
                 return false;
             }
-            why.extend(found.map(|mount| format!("{} is read-only", mount.path.display())));
+            evidence.extend(found.map(|mount| format!("{} is read-only", mount.path.display())));
         }
 
         if !self.clock.is_empty() {
             if !self.clock.contains(&facts.clock_state()) {
                 return false;
             }
-            why.push(format!("the clock is {}", facts.clock_state()));
+            evidence.push(format!("the clock is {}", facts.clock_state()));
         }
 
         if let Some(wanted) = self.empty_files {
@@ -305,7 +313,7 @@ impl RuleConditions {
             if has_empty_files != wanted {
                 return false;
             }
-            why.extend(sample.empty_files.iter().map(|file| format!("{} is empty", file.display())));
+            evidence.extend(sample.empty_files.iter().map(|file| format!("{} is empty", file.display())));
         }
 
         if let Some(least_percent) = self.others_failing {
@@ -314,22 +322,23 @@ impl RuleConditions {
             if !enough_fail {
                 return false;
             }
-            why.push(format!("{failing} of {asked} other API servers fail"));
+            evidence.push(format!("{failing} of {asked} other API servers fail"));
         }
 
         self.others_well.is_none_or(|wanted| wanted == (sample.others.1 == 0))
             && self.datastore_well.is_none_or(|wanted| wanted == facts.is_datastore_healthy())
-            && self.in_window.is_none_or(|wanted| wanted == facts.in_window)
+            && self.in_window.is_none_or(|wanted| wanted == facts.is_in_maintenance_window)
     }
 
-    /// Whether the conditions on the expiry of leaf and CA certificates hold. Adds their evidence to `why`.
-    fn certificates_hold(&self, facts: &RuleFacts<'_>, why: &mut Vec<String>) -> bool {
-        for (is_ca, within) in [(false, self.leaf_expiry_threshold(facts)), (true, self.ca_within)] {
+    /// Whether the conditions on the expiry of leaf and CA certificates hold. Adds their evidence to `evidence`.
+    fn certificate_conditions_hold(&self, facts: &RuleFacts<'_>, evidence: &mut Vec<String>) -> bool {
+        let leaf_within = self.leaf_expiry_threshold(facts);
+        for (kind, within) in [(CertificateKind::Leaf, leaf_within), (CertificateKind::Ca, self.ca_within)] {
             let Some(within) = within else { continue };
-            let Some(Certificate { place, not_after, .. }) = facts.expiring_certificate(is_ca, within) else {
+            let Some(Certificate { place, not_after, .. }) = facts.expiring_certificate(kind, within) else {
                 return false;
             };
-            why.push(match not_after.checked_sub(facts.sample.unix) {
+            evidence.push(match not_after.checked_sub(facts.sample.unix) {
                 Some(left) => format!("{place} expires in {} h", left / 3600),
                 None => format!("{place} expired {} h ago", (facts.sample.unix - not_after) / 3600),
             });
@@ -346,9 +355,9 @@ impl RuleConditions {
     }
 
     /// The expiring certificate that the rule matched. If k3s still uses it after a restart, the restart did not help.
-    pub(crate) fn lasting_cause(&self, facts: &RuleFacts<'_>) -> Option<RepairCause> {
+    pub(crate) fn expiring_certificate_cause(&self, facts: &RuleFacts<'_>) -> Option<RepairCause> {
         let Certificate { place, not_after, .. } =
-            facts.expiring_certificate(false, self.leaf_expiry_threshold(facts)?)?;
+            facts.expiring_certificate(CertificateKind::Leaf, self.leaf_expiry_threshold(facts)?)?;
         Some(RepairCause::Ends { place: place.clone(), not_after: *not_after })
     }
 
@@ -356,22 +365,24 @@ impl RuleConditions {
     /// now.
     pub(crate) fn was_renewal_due(&self, facts: &RuleFacts<'_>, ago: Duration) -> bool {
         let Some(threshold) = self.leaf_expiry_threshold(facts) else { return false };
-        threshold.checked_sub(ago).is_some_and(|within| facts.expiring_certificate(false, within).is_some())
+        threshold
+            .checked_sub(ago)
+            .is_some_and(|within| facts.expiring_certificate(CertificateKind::Leaf, within).is_some())
     }
 }
 
 impl FailedChecks {
     /// Whether the `failed` health checks meet this condition. A name that ends in `*` matches as a prefix.
     fn matches(&self, failed: &[&str]) -> bool {
-        let named = |names: &[String], check: &str| {
+        let is_named = |names: &[String], check: &str| {
             names.iter().any(|name| match name.strip_suffix('*') {
                 Some(beginning) => check.starts_with(beginning),
                 None => name == check,
             })
         };
         match self {
-            Self::Only(names) => !failed.is_empty() && failed.iter().all(|check| named(names, check)),
-            Self::Any(names) => failed.iter().any(|check| named(names, check)),
+            Self::Only(names) => !failed.is_empty() && failed.iter().all(|check| is_named(names, check)),
+            Self::Any(names) => failed.iter().any(|check| is_named(names, check)),
             Self::Unnamed => failed.is_empty(),
         }
     }
@@ -384,6 +395,7 @@ pub fn failed_checks(sample: &Sample) -> Vec<&str> {
     checks_failed_in(&sample.livez).chain(checks_failed_in(&sample.readyz)).filter(|name| seen.insert(*name)).collect()
 }
 
+/// The names of the checks that the body of a 5xx response marks as failed with `[-]`.
 fn checks_failed_in(probe: &Probe) -> impl Iterator<Item = &str> {
     let body = if let Probe::Status { code: 500.., said } = probe { said.as_str() } else { "" };
     let names = body.lines().filter_map(|line| line.trim().strip_prefix("[-]")?.split([' ', ':']).next());

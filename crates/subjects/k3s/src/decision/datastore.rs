@@ -9,11 +9,11 @@ use super::conditions::quote_log_line;
 use crate::collector::etcd_files::EtcdSurvey;
 use crate::probes::sample::Sample;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::{ETCD_DAMAGED_RULE, RuleTable, find_damage_rule, is_damage_rule};
+use crate::settings::rules::{ETCD_DAMAGED_RULE, RuleTable, find_datastore_damage_rule, is_datastore_damage_rule};
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState};
 
 /// The rules that blame the datastore, or whose symptom a slow one often causes.
-const SUSPECTING_RULES: [&str; 8] = [
+const DATASTORE_SUSPECT_RULES: [&str; 8] = [
     "api-start-timeout",
     "database-refuses",
     "database-unreachable",
@@ -28,9 +28,10 @@ const REJOIN_ADVICE: &str = "etcd's data files are damaged, and the cluster has 
     If `kubectl get nodes` works on another server, they have quorum: set `server` and rejoin this one, which loses no \
     data. If not, bring them back first. Follow docs/recovery.md.";
 
-const WRONG_VOLUME: &str = "k3s's data is not on the file system that it last worked with. Mount the right one before you \
+const WRONG_VOLUME_ADVICE: &str = "k3s's data is not on the file system that it last worked with. Mount the right one before you \
     reset, restore or delete anything.";
 
+/// Whether `finding` pages about a fault of k3s, and not about a healthy k3s or something that the operator did.
 fn pages_for_fault(finding: &Finding) -> bool {
     finding.page && finding.class.is_some_and(|class| class != FaultClass::Operator)
 }
@@ -38,8 +39,8 @@ fn pages_for_fault(finding: &Finding) -> bool {
 /// Replaces the advice of a fault's page with a warning that k3s's data is on another file system than before.
 /// Following the usual advice would repair or delete the wrong data.
 pub(crate) fn warn_of_wrong_volume(finding: &mut Finding) {
-    if pages_for_fault(finding) || is_damage_rule(&finding.row) {
-        finding.says = format!("{}. {WRONG_VOLUME}", first_sentence(&finding.says));
+    if pages_for_fault(finding) || is_datastore_damage_rule(&finding.row) {
+        finding.says = format!("{}. {WRONG_VOLUME_ADVICE}", first_sentence(&finding.says));
     }
 }
 
@@ -48,7 +49,7 @@ pub(crate) fn warn_of_wrong_volume(finding: &mut Finding) {
 pub(super) fn suspect_external_datastore(finding: &mut Finding, sample: &Sample, hosts: &str) {
     let is_unexplained = pages_for_fault(finding) && !finding.is_explained && sample.readyz.fails();
 
-    if is_unexplained || SUSPECTING_RULES.contains(&finding.row.as_str()) {
+    if is_unexplained || DATASTORE_SUSPECT_RULES.contains(&finding.row.as_str()) {
         let (symptom, advice) = finding.says.split_once(". ").unwrap_or((finding.says.trim_end_matches('.'), ""));
         let says =
             format!("{symptom}. Check the external datastore at {hosts}, which zeta-bft does not probe. {advice}");
@@ -70,7 +71,7 @@ pub(crate) fn advise_on_damaged_etcd(finding: &mut Finding, survey: &EtcdSurvey)
         EtcdSurvey::Sole { snapshot: Some(snapshot), .. } => format!(
             "{SOLE} Restoring the newest local snapshot loses every change to the cluster since {}. \
              To restore it, run `{}`. Add the unit's other options, and afterwards start k3s; see docs/recovery.md.",
-            snapshot.date(),
+            snapshot.taken_at_rfc3339(),
             snapshot.restore_command
         ),
     };
@@ -80,14 +81,14 @@ pub(crate) fn advise_on_damaged_etcd(finding: &mut Finding, survey: &EtcdSurvey)
 #[derive(Debug)]
 pub(crate) struct DamageAdviser {
     /// Whether `node.toml` lists other servers.
-    has_others: bool,
+    has_other_servers: bool,
     /// The rule and evidence of the last damage, until k3s gets past it.
-    damage: Option<(String, String)>,
+    last_damage: Option<(String, String)>,
 }
 
 impl DamageAdviser {
     pub(crate) fn new(config: &K3sConfig) -> Self {
-        Self { has_others: !config.observer().others.is_empty(), damage: None }
+        Self { has_other_servers: !config.observer().others.is_empty(), last_damage: None }
     }
 
     /// Adds the recovery advice to a finding about a damaged datastore, or about a k3s that was stopped after one.
@@ -96,15 +97,16 @@ impl DamageAdviser {
         let is_stopped = unit.activity == Activity::Deactivating
             || (finding.class == Some(FaultClass::Operator) && sample.age.is_none() && !finding.page);
 
-        if is_damage_rule(&finding.row) {
-            self.damage = Some((finding.row.clone(), finding.detail.clone()));
+        if is_datastore_damage_rule(&finding.row) {
+            self.last_damage = Some((finding.row.clone(), finding.detail.clone()));
         } else if is_stopped {
             self.recall_damage(finding, sample);
         } else if sample.livez.answers() || finding.class.is_none() || finding.page {
-            self.damage = None;
+            // k3s has got past the damage: it answers, or has another fault.
+            self.last_damage = None;
         }
 
-        let survey = if self.has_others { Some(&EtcdSurvey::Shared) } else { sample.etcd.as_ref() };
+        let survey = if self.has_other_servers { Some(&EtcdSurvey::Shared) } else { sample.etcd.as_ref() };
         if finding.row == ETCD_DAMAGED_RULE
             && let Some(survey) = survey
         {
@@ -115,19 +117,19 @@ impl DamageAdviser {
     /// Rewords the finding of a stopped k3s as the damage that was seen before the stop, if there was any.
     fn recall_damage(&self, finding: &mut Finding, sample: &Sample) {
         // An agent that started after the stop has only the fatal line.
-        let logged = || {
+        let damage_in_fatal_line = || {
             let fatal = sample.fatal.as_ref()?;
             let (logged_run, _) = sample.log.as_ref()?;
             if *logged_run != fatal.run {
                 return None;
             }
-            Some((find_damage_rule(&fatal.line)?.to_owned(), quote_log_line(&fatal.line)))
+            Some((find_datastore_damage_rule(&fatal.line)?.to_owned(), quote_log_line(&fatal.line)))
         };
-        let Some((name, detail)) = self.damage.clone().or_else(logged) else { return };
+        let Some((rule_name, detail)) = self.last_damage.clone().or_else(damage_in_fatal_line) else { return };
 
-        if let Some(rule) = RuleTable::built_in().row(&name) {
+        if let Some(rule) = RuleTable::built_in().row(&rule_name) {
             finding.says.clone_from(&rule.says);
-            finding.row = name;
+            finding.row = rule_name;
             finding.detail = detail;
         }
     }

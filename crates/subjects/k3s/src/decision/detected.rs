@@ -21,7 +21,7 @@ const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
 
 impl DetectedCondition {
     /// Whether the condition counts only after the grace period, and only if several consecutive samples show it.
-    pub(crate) const fn is_soft(self) -> bool {
+    pub(crate) const fn needs_confirmation(self) -> bool {
         matches!(
             self,
             Self::ConfigMismatch
@@ -43,11 +43,13 @@ impl DetectedCondition {
         )
     }
 
-    /// Whether the condition of `rule` may still pass by itself, so that it does not page yet.
-    pub(crate) fn is_brief(self, rule: &str, sample: &Sample) -> bool {
+    /// Whether the condition of `rule_name` may still pass by itself, so that it does not page yet.
+    pub(crate) fn may_still_pass(self, rule_name: &str, sample: &Sample) -> bool {
         match self {
-            Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy => sample.lasting_outage().is_none(),
-            _ => sample.host_fault(rule).is_some_and(HostFault::is_brief),
+            Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy => {
+                sample.lasting_service_outage().is_none()
+            }
+            _ => sample.host_fault(rule_name).is_some_and(HostFault::is_too_recent),
         }
     }
 
@@ -67,25 +69,26 @@ impl DetectedCondition {
         None
     }
 
-    /// If this condition of `rule` holds for `sample`, returns a description of the evidence. `ended` is true if the
-    /// sampled invocation of k3s has crashed.
-    pub(crate) fn evidence(
+    /// If this condition of `rule_name` holds for `sample`, returns a description of the evidence. `has_crashed` is
+    /// true if the sampled invocation of k3s has crashed.
+    pub(crate) fn evidence_if_holds(
         self,
-        rule: &str,
+        rule_name: &str,
         sample: &Sample,
         history: &SampleHistory,
-        ended: bool,
-        exit: LastExit,
+        has_crashed: bool,
+        last_exit: LastExit,
         grace: Duration,
     ) -> Option<String> {
         let failing_runtime = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
-        let answered = |port: &EndpointWord| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
+        let has_answered_in_this_run =
+            |port: &EndpointWord| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
         let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
         let outage = sample.service_outage.as_ref();
 
         match self {
             Self::CrashLoop => {
-                let (crashes, span) = history.recent_crashes(sample, ended);
+                let (crashes, span) = history.recent_crashes(sample, has_crashed);
                 let minutes = span.as_secs().div_ceil(60).max(1);
                 let is_crash_loop = crashes >= CRASH_LOOP_THRESHOLD && sample.age.is_none_or(|age| age < STABLE_UPTIME);
                 is_crash_loop.then(|| format!("crashed {crashes} times in {minutes} min"))
@@ -93,7 +96,9 @@ impl DetectedCondition {
             Self::ConfigMismatch => (!sample.mismatches.is_empty()).then(|| sample.mismatches.join("; ")),
             Self::ApiNeverAnswered => {
                 if sample.livez != Probe::Refused
-                    || [EndpointWord::Ping, EndpointWord::Livez, EndpointWord::Readyz].iter().any(answered)
+                    || [EndpointWord::Ping, EndpointWord::Livez, EndpointWord::Readyz]
+                        .iter()
+                        .any(has_answered_in_this_run)
                 {
                     return None;
                 }
@@ -133,8 +138,10 @@ impl DetectedCondition {
                     None => "the API server answers, and has the node's Ready condition as Unknown".to_owned(),
                 })
             }
-            Self::NewCluster => sample.split.filter(ClusterSplit::is_younger).map(|split| split.to_string()),
-            Self::ClusterUnconfirmed => sample.split.filter(|split| !split.is_younger()).map(|split| split.to_string()),
+            Self::NewCluster => sample.split.filter(ClusterSplit::is_in_younger_cluster).map(|split| split.to_string()),
+            Self::ClusterUnconfirmed => {
+                sample.split.filter(|split| !split.is_in_younger_cluster()).map(|split| split.to_string())
+            }
             Self::LinkLost => lost_link.map(ToString::to_string),
             Self::LinkRestorable => {
                 let link = lost_link?;
@@ -147,19 +154,20 @@ impl DetectedCondition {
             Self::ServicesUnreachableWithoutKubeProxy => {
                 outage.filter(|outage| !outage.is_kube_proxy_responsible(sample)).map(ToString::to_string)
             }
-            Self::HostFault => host_evidence(rule, sample),
+            Self::HostFault => host_evidence(rule_name, sample),
             Self::NamedAddressesPresent => {
                 (!sample.lacks_named_address).then(|| "no address in node-ip is missing".to_owned())
             }
             Self::PodSupportIntact => {
                 let has_stopped = |port: &EndpointWord| {
-                    port.result_in(sample).fails() && (*port.result_in(sample) != Probe::Refused || answered(port))
+                    port.result_in(sample).fails()
+                        && (*port.result_in(sample) != Probe::Refused || has_answered_in_this_run(port))
                 };
                 let is_broken = failing_runtime.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
                     || !sample.host_faults.is_empty()
-                    || sample.lasting_outage().is_some_and(|outage| outage.is_kube_proxy_responsible(sample))
+                    || sample.lasting_service_outage().is_some_and(|outage| outage.is_kube_proxy_responsible(sample))
                     || [EndpointWord::Kubelet, EndpointWord::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }
@@ -170,24 +178,25 @@ impl DetectedCondition {
                 Some(_) => None,
                 None => Some("k3s's certificates cannot be read".to_owned()),
             },
-            Self::ExecFailed => exec_failure_evidence(sample, exit),
+            Self::ExecFailed => exec_failure_evidence(sample, last_exit),
             Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} is present")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
     }
 }
 
-/// The evidence of the host fault that belongs to `rule`, followed by that of the host's other lasting faults.
-fn host_evidence(rule: &str, sample: &Sample) -> Option<String> {
-    let own = sample.host_fault(rule)?;
-    let others: Vec<_> = sample.host_faults.iter().filter(|fault| fault.rule != rule && !fault.is_brief()).collect();
+/// The evidence of the host fault that belongs to `rule_name`, followed by that of the host's other lasting faults.
+fn host_evidence(rule_name: &str, sample: &Sample) -> Option<String> {
+    let rule_fault = sample.host_fault(rule_name)?;
+    let others: Vec<_> =
+        sample.host_faults.iter().filter(|fault| fault.rule != rule_name && !fault.is_too_recent()).collect();
 
     // A fault that cannot page yet must not hide one that can.
-    if own.is_brief() && !others.is_empty() {
+    if rule_fault.is_too_recent() && !others.is_empty() {
         return None;
     }
 
-    let evidence: Vec<_> = [own].into_iter().chain(others).map(|fault| fault.evidence.as_str()).collect();
+    let evidence: Vec<_> = [rule_fault].into_iter().chain(others).map(|fault| fault.evidence.as_str()).collect();
     Some(evidence.join("; "))
 }
 
@@ -197,6 +206,7 @@ fn exec_failure_evidence(sample: &Sample, exit: LastExit) -> Option<String> {
     let has_started = sample.run_log().is_some_and(|log| log.version.is_some());
 
     match exit {
+        // 203 is systemd's EXIT_EXEC: it could not execute the program.
         LastExit::Code(203) => Some("systemd reports status 203/EXEC".to_owned()),
         LastExit::Signal(number) if FAULT_SIGNALS.contains(&number) && !has_started => {
             Some(format!("signal {number} ended it before it logged its start"))

@@ -53,10 +53,11 @@ impl FaultStreak {
         if self.fault == Some((run, class)) { self.samples.saturating_add(1) } else { 1 }
     }
 
-    /// The streak after one more sample. `unwell` is `None` for a healthy or unknown sample, which resets the streak.
+    /// The streak after one more sample. `fault_class` is `None` for a healthy or unknown sample, which resets the
+    /// streak.
     #[must_use]
-    pub fn after(self, run: Option<Incarnation>, unwell: Option<FaultClass>) -> Self {
-        match run.zip(unwell) {
+    pub fn after(self, run: Option<Incarnation>, fault_class: Option<FaultClass>) -> Self {
+        match run.zip(fault_class) {
             Some((run, class)) => Self { fault: Some((run, class)), samples: self.with(run, class) },
             None => Self::default(),
         }
@@ -68,14 +69,14 @@ impl FaultStreak {
 struct RepeatedFatal {
     signature: String,
     /// The last invocation of k3s that logged the line.
-    run: InvocationId,
+    last_run: InvocationId,
     /// How many invocations of k3s logged the line.
-    runs: u32,
+    run_count: u32,
 }
 
 impl RepeatedFatal {
     fn new(fatal: &Fatal) -> Self {
-        Self { signature: signature(&fatal.line), run: fatal.run, runs: 1 }
+        Self { signature: signature(&fatal.line), last_run: fatal.run, run_count: 1 }
     }
 
     /// The count after `fatal` was sampled. A different line starts a new count, and the same run is not counted twice.
@@ -83,8 +84,8 @@ impl RepeatedFatal {
         if signature(&fatal.line) != self.signature {
             return Self::new(fatal);
         }
-        let again = u32::from(fatal.run != self.run);
-        Self { run: fatal.run, runs: self.runs.saturating_add(again), ..self }
+        let extra_run = u32::from(fatal.run != self.last_run);
+        Self { last_run: fatal.run, run_count: self.run_count.saturating_add(extra_run), ..self }
     }
 }
 
@@ -117,39 +118,39 @@ impl fmt::Display for RepairCause {
 struct RequestedRepair {
     /// The latest invocation of k3s during which the repair step was requested.
     run: Incarnation,
-    done: bool,
+    has_taken_effect: bool,
 }
 
 /// An agent's memory of earlier k3s samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SampleHistory {
-    at: Option<Timestamp>,
+    last_sample_at: Option<Timestamp>,
     streak: FaultStreak,
     /// The value of `streak` before the last sample was counted. If that sample is classified again, counting resumes
     /// from here, so it is not counted twice.
-    before: FaultStreak,
-    run: Option<Incarnation>,
+    streak_before_last_sample: FaultStreak,
+    last_sampled_run: Option<Incarnation>,
     /// The first invocation of k3s that this agent saw.
-    found: Option<Incarnation>,
+    first_seen_run: Option<Incarnation>,
     ended_runs: u32,
-    fatal: Option<RepeatedFatal>,
+    repeated_fatal: Option<RepeatedFatal>,
     /// The last invocation in which k3s was healthy.
-    well_in: Option<Incarnation>,
-    causes: BTreeMap<RepairCause, RequestedRepair>,
+    last_healthy_run: Option<Incarnation>,
+    requested_repairs: BTreeMap<RepairCause, RequestedRepair>,
     /// Whether k3s was free of faults when it was last seen running.
-    sound: bool,
+    was_fault_free: bool,
     /// For each port, the last invocation of k3s in which the port responded.
     answered: BTreeMap<EndpointWord, Incarnation>,
-    /// Since when one of k3s's own keys has been empty in the invocation `run`.
+    /// Since when one of k3s's own keys has been empty in the last sampled invocation.
     empty_key_since: Option<Timestamp>,
     crashes: crashes::RecentCrashes,
-    exits: exits::CrashLoopRuns,
+    crash_loop_runs: exits::CrashLoopRuns,
 }
 
 impl SampleHistory {
     /// Counts the consecutive samples, including `sample`, that show fault `class` in the k3s invocation `run`.
     pub(crate) fn consecutive_samples(&self, sample: &Sample, run: Incarnation, class: FaultClass) -> u32 {
-        let before = if self.at == Some(sample.at) { self.before } else { self.streak };
+        let before = if self.last_sample_at == Some(sample.at) { self.streak_before_last_sample } else { self.streak };
         before.with(run, class)
     }
 
@@ -157,7 +158,7 @@ impl SampleHistory {
     /// suspend.
     pub fn forget_looks(&mut self) {
         self.streak = FaultStreak::default();
-        self.before = FaultStreak::default();
+        self.streak_before_last_sample = FaultStreak::default();
     }
 
     /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
@@ -169,43 +170,46 @@ impl SampleHistory {
             return Some(fatal);
         }
 
-        let is_still_relevant = self.well_in != Some(run)
-            && self.exits.is_same_loop(fatal, run)
+        let is_still_relevant = self.last_healthy_run != Some(run)
+            && self.crash_loop_runs.is_same_loop(fatal, run)
             && sample.age.is_some_and(|age| age < FORGET_AFTER);
         is_still_relevant.then_some(fatal)
     }
 
     /// How many invocations of k3s logged this sample's fatal line.
-    pub(crate) fn fatal_repeats(&self, sample: &Sample) -> u32 {
-        self.repeated_fatal_with(sample).map_or(0, |fatal| fatal.runs)
+    pub(crate) fn count_runs_with_same_fatal(&self, sample: &Sample) -> u32 {
+        self.repeated_fatal_with(sample).map_or(0, |fatal| fatal.run_count)
     }
 
     /// The count of the sample's fatal line, as it will be once `sample` is recorded.
     fn repeated_fatal_with(&self, sample: &Sample) -> Option<RepeatedFatal> {
         let fatal = self.applicable_fatal(sample)?;
-        Some(match self.fatal.clone() {
+        Some(match self.repeated_fatal.clone() {
             Some(known) => known.updated_with(fatal),
             None => RepeatedFatal::new(fatal),
         })
     }
 
-    /// How many times k3s has exited since it was last healthy.
-    pub(crate) fn runs_ended(&self, sample: &Sample) -> u32 {
-        let changed = self.run.is_some() && sample.run.is_some() && self.run != sample.run;
-        self.ended_runs.saturating_add(u32::from(changed && !self.exits.is_first_run(sample.run)))
+    /// How many times k3s has exited since it was last healthy. A new run in `sample` adds one, unless an operator or a
+    /// repair started it.
+    pub(crate) fn count_exits_since_healthy(&self, sample: &Sample) -> u32 {
+        let has_run_changed =
+            self.last_sampled_run.is_some() && sample.run.is_some() && self.last_sampled_run != sample.run;
+        self.ended_runs
+            .saturating_add(u32::from(has_run_changed && !self.crash_loop_runs.is_manually_started(sample.run)))
     }
 
-    /// The number of recent crashes, and the time since the first one. If `ended` is true, the sampled run of k3s
+    /// The number of recent crashes, and the time since the first one. If `has_crashed` is true, the sampled run of k3s
     /// counts as one of them.
-    pub(crate) fn recent_crashes(&self, sample: &Sample, ended: bool) -> (usize, Duration) {
-        let others = self.crashes.recent(sample.at).filter(|crash| Some(crash.run) != sample.run).count();
+    pub(crate) fn recent_crashes(&self, sample: &Sample, has_crashed: bool) -> (usize, Duration) {
+        let other_crashes = self.crashes.recent(sample.at).filter(|crash| Some(crash.run) != sample.run).count();
         let first = self.crashes.recent(sample.at).next().map_or(sample.at, |crash| crash.at);
-        (others + usize::from(ended), sample.at.saturating_since(first))
+        (other_crashes + usize::from(has_crashed), sample.at.saturating_since(first))
     }
 
     /// The last error line that k3s logged before its latest crash.
     pub(crate) fn last_crash_line(&self, now: Timestamp) -> Option<&str> {
-        self.crashes.recent(now).next_back()?.line.as_deref()
+        self.crashes.recent(now).next_back()?.exit_line.as_deref()
     }
 
     /// How many consecutive invocations of k3s, including the sampled one, ended with `line`.
@@ -216,7 +220,7 @@ impl SampleHistory {
     /// Whether `run` is the first invocation of k3s that this agent has seen, or the agent has seen none yet. If so,
     /// the agent cannot know why k3s was started.
     pub fn has_found(&self, run: Incarnation) -> bool {
-        self.found.is_none_or(|found| found == run)
+        self.first_seen_run.is_none_or(|found| found == run)
     }
 
     /// For each port, the last invocation of k3s in which the port responded.
@@ -226,11 +230,13 @@ impl SampleHistory {
 
     /// Whether the repair step for `cause` has taken effect, according to the samples up to and including `sample`.
     pub(crate) fn step_took_effect(&self, cause: &RepairCause, sample: &Sample) -> bool {
-        self.causes.get(cause).is_some_and(|asked| self.is_repair_done(cause, *asked, sample))
+        self.requested_repairs.get(cause).is_some_and(|request| self.is_repair_done(cause, *request, sample))
     }
 
-    fn is_repair_done(&self, cause: &RepairCause, asked: RequestedRepair, sample: &Sample) -> bool {
-        if asked.done {
+    /// Whether a requested repair has taken effect. Empty files count as repaired once they are no longer seen empty. A
+    /// certificate's restart counts once a new run follows the fault-free run in which it was requested.
+    fn is_repair_done(&self, cause: &RepairCause, request: RequestedRepair, sample: &Sample) -> bool {
+        if request.has_taken_effect {
             return true;
         }
         match cause {
@@ -238,7 +244,9 @@ impl SampleHistory {
                 sample.keys_seen && files.iter().all(|file| !sample.empty_files.contains(file))
             }
             RepairCause::Ends { .. } => {
-                self.sound && self.run == Some(asked.run) && sample.run.is_some_and(|run| run != asked.run)
+                self.was_fault_free
+                    && self.last_sampled_run == Some(request.run)
+                    && sample.run.is_some_and(|run| run != request.run)
             }
         }
     }
@@ -246,13 +254,13 @@ impl SampleHistory {
     /// For how long one of k3s's own keys has been empty in the sampled invocation.
     pub(crate) fn empty_key_duration(&self, sample: &Sample) -> Duration {
         match self.empty_key_since {
-            Some(since) if sample.run == self.run => sample.at.saturating_since(since),
+            Some(since) if sample.run == self.last_sampled_run => sample.at.saturating_since(since),
             _ => Duration::ZERO,
         }
     }
 
     /// Whether k3s keeps crashing although its starts succeed.
-    pub(crate) fn crashes_while_healthy(&self, now: Timestamp) -> bool {
+    pub(crate) fn do_healthy_runs_keep_crashing(&self, now: Timestamp) -> bool {
         self.crashes.recent(now).filter(|crash| crash.was_healthy).count() >= CRASH_LOOP_THRESHOLD
     }
 
@@ -260,8 +268,8 @@ impl SampleHistory {
     ///
     /// The crash just before that start still counts, so that a restart which did not help is recognised.
     pub(crate) fn follow_unit(&mut self, unit: &UnitState) -> bool {
-        let previous = self.exits.current_run();
-        if !self.exits.follow_unit(unit) {
+        let previous = self.crash_loop_runs.current_run();
+        if !self.crash_loop_runs.follow_unit(unit) {
             return false;
         }
 
@@ -271,85 +279,88 @@ impl SampleHistory {
     }
 
     /// Counts a crash that no sample saw, but that raised systemd's restart counter.
-    pub(crate) fn count_restarts(&mut self, unit: &UnitState, at: Timestamp) {
-        self.crashes.track_restart_counter(unit.incarnation, unit.restarts, at, self.well_in);
+    pub(crate) fn record_unseen_crash(&mut self, unit: &UnitState, at: Timestamp) {
+        self.crashes.track_restart_counter(unit.incarnation, unit.restarts, at, self.last_healthy_run);
     }
 
     /// Whether a sample taken at time `at` is newer than all recorded samples.
-    pub(crate) fn is_new(&self, at: Timestamp) -> bool {
-        self.at.is_none_or(|last| last < at)
+    pub(crate) fn is_newer_than_last_sample(&self, at: Timestamp) -> bool {
+        self.last_sample_at.is_none_or(|last| last < at)
     }
 
     /// Records a sample, its classification and, after a crash, the last error line. If the sample is no newer than the
     /// last recorded one, only its crash, if any, is recorded.
-    pub(crate) fn record(&mut self, sample: &Sample, noted: FindingSummary<'_>, exit_line: Option<&str>) {
-        if noted.ended
+    pub(crate) fn record(&mut self, sample: &Sample, summary: FindingSummary<'_>, exit_line: Option<&str>) {
+        if summary.ended
             && let Some(run) = sample.run
         {
-            self.crashes.record(run, sample.at, exit_line, self.well_in);
+            self.crashes.record(run, sample.at, exit_line, self.last_healthy_run);
         }
-        if !self.is_new(sample.at) {
+        if !self.is_newer_than_last_sample(sample.at) {
             return;
         }
-        self.at = Some(sample.at);
+        self.last_sample_at = Some(sample.at);
 
-        let mut causes = std::mem::take(&mut self.causes);
+        let mut causes = std::mem::take(&mut self.requested_repairs);
         for (cause, asked) in &mut causes {
-            asked.done = self.is_repair_done(cause, *asked, sample);
+            asked.has_taken_effect = self.is_repair_done(cause, *asked, sample);
         }
-        self.causes = causes;
+        self.requested_repairs = causes;
 
         let key_was_empty_at = match self.empty_key_since {
-            Some(since) if sample.run == self.run => since,
+            Some(since) if sample.run == self.last_sampled_run => since,
             _ => sample.at,
         };
         self.empty_key_since = sample.has_empty_own_key().then_some(key_was_empty_at);
 
-        self.ended_runs = self.runs_ended(sample);
-        self.fatal = self.repeated_fatal_with(sample).or(self.fatal.take());
-        self.run = sample.run.or(self.run);
+        self.ended_runs = self.count_exits_since_healthy(sample);
+        self.repeated_fatal = self.repeated_fatal_with(sample).or(self.repeated_fatal.take());
+        self.last_sampled_run = sample.run.or(self.last_sampled_run);
         // Remember the first invocation of k3s that this agent sees running. A sample has no `age` if the unit has not
         // started yet.
-        if self.found.is_none() && sample.age.is_some() {
-            self.found = sample.run;
+        if self.first_seen_run.is_none() && sample.age.is_some() {
+            self.first_seen_run = sample.run;
         }
 
         let answering = EndpointWord::all_results(sample).filter(|(_, probe)| probe.answers());
         self.answered.extend(answering.filter_map(|(port, _)| Some((port, sample.run?))));
 
-        self.before = self.streak;
-        self.streak = self.streak.after(sample.run, noted.unwell);
-        let planned = matches!(noted.asked, Some(RepairCause::Ends { .. }));
-        if noted.well || planned {
-            self.sound = true;
-        } else if noted.ended || noted.unwell.is_some() {
-            self.sound = false;
+        self.streak_before_last_sample = self.streak;
+        self.streak = self.streak.after(sample.run, summary.unwell);
+        let is_renewal_requested = matches!(summary.asked, Some(RepairCause::Ends { .. }));
+        if summary.well || is_renewal_requested {
+            self.was_fault_free = true;
+        } else if summary.ended || summary.unwell.is_some() {
+            self.was_fault_free = false;
         }
 
-        if let (Some(cause), Some(run)) = (noted.asked.or(noted.in_vain), sample.run)
-            && (self.causes.len() < MAX_CAUSES || self.causes.contains_key(cause))
+        // Remember the repair that is requested now. One that was in vain has evidently run.
+        if let (Some(cause), Some(run)) = (summary.asked.or(summary.in_vain), sample.run)
+            && (self.requested_repairs.len() < MAX_CAUSES || self.requested_repairs.contains_key(cause))
         {
-            let asked = self.causes.entry(cause.clone()).or_insert(RequestedRepair { run, done: false });
+            let asked =
+                self.requested_repairs.entry(cause.clone()).or_insert(RequestedRepair { run, has_taken_effect: false });
             asked.run = run;
-            asked.done |= noted.in_vain.is_some();
+            asked.has_taken_effect |= summary.in_vain.is_some();
         }
 
-        let is_loop_broken = noted.well || self.exits.is_first_run(sample.run);
+        // After a healthy sample or a manual start, an earlier run's fatal line explains nothing.
+        let is_loop_broken = summary.well || self.crash_loop_runs.is_manually_started(sample.run);
         if is_loop_broken
             && let Some(fatal) = &sample.fatal
             && sample.run.is_some_and(|run| run.invocation != fatal.run)
         {
-            self.exits.mark_outdated(fatal.run);
+            self.crash_loop_runs.mark_outdated(fatal.run);
         }
 
-        if noted.well {
+        if summary.well {
             self.ended_runs = 0;
-            self.well_in = sample.run;
+            self.last_healthy_run = sample.run;
             let is_stable = sample.age.is_some_and(|age| age >= STABLE_UPTIME);
             self.crashes.retain(|crash| crash.was_healthy && !is_stable);
             if sample.age.is_some_and(|age| age >= FORGET_AFTER) {
-                self.fatal = None;
-                self.causes.retain(|cause, _| matches!(cause, RepairCause::Ends { .. }));
+                self.repeated_fatal = None;
+                self.requested_repairs.retain(|cause, _| matches!(cause, RepairCause::Ends { .. }));
             }
         }
     }
@@ -422,12 +433,12 @@ mod tests {
         let early = "time=\"1\" level=fatal msg=x";
         let late = "time=\"2\" level=fatal msg=x";
         let first = RepeatedFatal::new(&words(1, panic)).updated_with(&words(1, panic));
-        assert_eq!(first.runs, 1);
-        assert_eq!(first.clone().updated_with(&words(2, panic)).runs, 2);
-        assert_eq!(first.updated_with(&words(2, "panic: other")).runs, 1);
+        assert_eq!(first.run_count, 1);
+        assert_eq!(first.clone().updated_with(&words(2, panic)).run_count, 2);
+        assert_eq!(first.updated_with(&words(2, "panic: other")).run_count, 1);
         let timed = RepeatedFatal::new(&words(1, early));
         assert_eq!(
-            (timed.clone().updated_with(&words(2, late)).runs, timed.updated_with(&words(1, late)).runs),
+            (timed.clone().updated_with(&words(2, late)).run_count, timed.updated_with(&words(1, late)).run_count),
             (2, 1)
         );
     }
@@ -512,7 +523,11 @@ mod tests {
         history.record(&sample(20, Some(2), None), unwell(), None);
         assert_eq!(history.ended_runs, 1);
         history.record(&sample(25, Some(2), None), FindingSummary { well: true, ..FindingSummary::default() }, None);
-        assert_eq!(history.runs_ended(&sample(30, Some(3), None)), 1, "a healthy sample resets the count");
+        assert_eq!(
+            history.count_exits_since_healthy(&sample(30, Some(3), None)),
+            1,
+            "a healthy sample resets the count"
+        );
     }
 
     #[test]
@@ -524,7 +539,7 @@ mod tests {
             history.record(&sample(0, Some(1), Some(early)), unwell(), None);
             let between = Sample { age: Some(age), ..sample(5, Some(1), None) };
             history.record(&between, FindingSummary { well, ..FindingSummary::default() }, None);
-            history.fatal_repeats(&sample(10, Some(2), Some(late)))
+            history.count_runs_with_same_fatal(&sample(10, Some(2), Some(late)))
         };
         assert_eq!(events(FORGET_AFTER, true), 1);
         assert_eq!(events(FORGET_AFTER.checked_sub(Duration::from_secs(1)).unwrap(), true), 2);

@@ -4,7 +4,7 @@ use super::classify::Finding;
 use crate::probes::sample::{Probe, Sample};
 use zeta_bft_core::protocol::evidence::FaultClass;
 
-const MAY_BE_CUT_OFF: &str =
+const MAY_BE_CUT_OFF_ADVICE: &str =
     "This server may be the one that is cut off: check that from another machine before any reset.";
 
 /// Appends the other servers that fail, or cannot be verified, to the text of a fault's `finding`. The text leaves out
@@ -20,11 +20,11 @@ pub(super) fn name_failing_servers(finding: &mut Finding, sample: &Sample) {
         (!addresses.is_empty()).then(|| addresses.join(", "))
     };
     let is_server = sample.readyz != Probe::Off;
-    let is_alone = is_server && sample.other_answers.iter().all(|(_, answer)| answer.fails());
+    let do_all_others_fail = is_server && sample.other_answers.iter().all(|(_, answer)| answer.fails());
 
     if let Some(servers) = list_servers(Probe::fails) {
-        let sentence = if is_alone {
-            format!(" All other servers fail: {servers}. {MAY_BE_CUT_OFF}")
+        let sentence = if do_all_others_fail {
+            format!(" All other servers fail: {servers}. {MAY_BE_CUT_OFF_ADVICE}")
         } else {
             format!(" These servers fail too: {servers}.")
         };

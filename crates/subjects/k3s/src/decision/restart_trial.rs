@@ -32,7 +32,7 @@ const TURN_SECONDS: u64 = 120;
 #[derive(Clone, Copy, Debug)]
 pub struct TrialRestartPolicy {
     /// How long k3s must have failed for an unknown reason.
-    pub wait: Duration,
+    pub unknown_fault_wait: Duration,
     /// Whether the warden takes a fleet slot before it restarts k3s.
     pub has_fleet: bool,
 }
@@ -41,7 +41,7 @@ pub struct TrialRestartPolicy {
 pub(super) struct TrialRestartPlanner {
     policy: TrialRestartPolicy,
     grace: Duration,
-    others: Vec<SocketAddr>,
+    other_servers: Vec<SocketAddr>,
     run: Option<Incarnation>,
     failing_since: Option<Timestamp>,
     /// Since when this agent has seen nothing that speaks against a restart.
@@ -51,7 +51,14 @@ pub(super) struct TrialRestartPlanner {
 impl TrialRestartPlanner {
     pub(super) fn new(policy: TrialRestartPolicy, config: &K3sConfig) -> Self {
         let others = config.others.clone();
-        Self { policy, grace: config.grace, others, run: None, failing_since: None, unopposed_since: None }
+        Self {
+            policy,
+            grace: config.grace,
+            other_servers: others,
+            run: None,
+            failing_since: None,
+            unopposed_since: None,
+        }
     }
 
     /// Plans the restart: returns when it is due, or what blocks it. Returns `None` if k3s works, or if a rule has
@@ -79,13 +86,14 @@ impl TrialRestartPlanner {
         let prospects = if is_failing { prospects } else { None };
 
         let is_known_fix = prospects.is_some_and(|prospects| is_known_fix(sample, unit, prospects));
-        let awaits_probe = prospects.is_none() && sample.service_outage.is_some();
-        let is_allowed =
-            finding.verdict == Verdict::Up || rules_allow_restart(finding, table, sample, is_known_fix || awaits_probe);
+        let awaits_service_probe = prospects.is_none() && sample.service_outage.is_some();
+        let is_allowed = finding.verdict == Verdict::Up
+            || rules_allow_restart(finding, table, sample, is_known_fix || awaits_service_probe);
         let restartable = prospects.map(|prospects| check_restart_is_safe(sample, unit, prospects.restartable?));
 
+        // Track for how long k3s has failed, and for how long nothing has spoken against a restart.
         let is_unopposed = is_allowed && !has_obstacle && !matches!(restartable, Some(Err(_)));
-        if !awaits_probe || sample.lasting_outage().is_none() {
+        if !awaits_service_probe || sample.lasting_service_outage().is_none() {
             self.failing_since = if prospects.is_some() { self.failing_since.or(Some(sample.at)) } else { None };
         }
         self.unopposed_since = if is_unopposed { self.unopposed_since.or(Some(sample.at)) } else { None };
@@ -93,6 +101,8 @@ impl TrialRestartPlanner {
         if !is_allowed {
             return None;
         }
+
+        // Without a fleet to hand out slots, a server that has peers waits for its turn.
         let delay = match restartable? {
             Ok(facts) if facts.has_peers && !self.policy.has_fleet => {
                 self.extend_to_turn(sample, prospects?.own_address, self.remaining_delay(sample, is_known_fix)?)
@@ -107,31 +117,32 @@ impl TrialRestartPlanner {
         })
     }
 
-    /// The time from `sample` until every wait is over.
+    /// The time from `sample` until the restart is due. Two waits must be over: the fault's own, which is shorter for a
+    /// known fix, and the time that k3s gets to recover after the last obstacle is gone.
     fn remaining_delay(&self, sample: &Sample, is_known_fix: bool) -> Option<Duration> {
         // The age starts again when k3s becomes ready, and after a suspend.
-        let left = |wait: Duration, since: Option<Timestamp>| {
+        let time_left = |wait: Duration, since: Option<Timestamp>| {
             let waited = sample.at.saturating_since(since?).min(sample.age?);
             Some(wait.saturating_sub(waited))
         };
 
-        let restored = sample.host_faults.iter().filter(|fault| fault.is_restored_by_start);
-        let for_host = restored.map(|fault| fault.wait.saturating_sub(fault.lasted)).min();
+        let restorable_faults = sample.host_faults.iter().filter(|fault| fault.is_restored_by_start);
+        let host_fault_wait = restorable_faults.map(|fault| fault.wait.saturating_sub(fault.lasted)).min();
 
-        let for_fault = if !is_known_fix {
-            left(self.policy.wait.max(self.grace), self.failing_since)?
-        } else if let Some(for_host) = for_host {
-            for_host
+        let fault_wait = if !is_known_fix {
+            time_left(self.policy.unknown_fault_wait.max(self.grace), self.failing_since)?
+        } else if let Some(host_fault_wait) = host_fault_wait {
+            host_fault_wait
         } else {
             // The probe of Services has waited already. A missing file gets as long, in case it is being replaced.
-            let since = sample.confirmed_outage().and_then(|outage| outage.since).or(self.failing_since);
-            left(SELF_REPAIR_TIME.min(self.grace), since)?
+            let since = sample.confirmed_service_outage().and_then(|outage| outage.since).or(self.failing_since);
+            time_left(SELF_REPAIR_TIME.min(self.grace), since)?
         };
 
         // k3s normally gets its grace period once the last obstacle is gone. A host fault that cuts a worker off is
         // briefly an obstacle itself, but k3s does not recover from it by waiting, so only that fault's wait applies.
-        let to_recover = sample.fault_that_cuts_off().map_or(self.grace, |fault| fault.wait);
-        Some(for_fault.max(left(to_recover, self.unopposed_since)?))
+        let recovery_time = sample.fault_that_cuts_off().map_or(self.grace, |fault| fault.wait);
+        Some(fault_wait.max(time_left(recovery_time, self.unopposed_since)?))
     }
 
     /// Extends `delay` to this server's next turn. A fault that the servers share, such as a bad CNI rollout, makes the
@@ -139,23 +150,24 @@ impl TrialRestartPlanner {
     fn extend_to_turn(
         &self,
         sample: &Sample,
-        own: Option<IpAddr>,
+        own_address: Option<IpAddr>,
         delay: Duration,
     ) -> Result<Duration, RestartObjection> {
-        if self.others.is_empty() {
+        if self.other_servers.is_empty() {
             return Err(RestartObjection::OthersUnlisted);
         }
         if sample.clock_synchronised == Some(false) {
             return Err(RestartObjection::Clock);
         }
 
-        let are_others_ready = sample.others == (u32::try_from(self.others.len()).unwrap_or(0), 0);
+        let (probed, failing) = sample.others;
+        let are_others_ready = probed == u32::try_from(self.other_servers.len()).unwrap_or(0) && failing == 0;
         if !are_others_ready {
             return Err(RestartObjection::OthersNotReady);
         }
 
-        let own = own.ok_or(RestartObjection::OthersNotReady)?;
-        Ok(delay + time_until_turn(own, &self.others, sample.unix + delay.as_secs()))
+        let own_address = own_address.ok_or(RestartObjection::OthersNotReady)?;
+        Ok(delay + time_until_turn(own_address, &self.other_servers, sample.unix + delay.as_secs()))
     }
 }
 
@@ -169,8 +181,9 @@ fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: RestartProspects) 
         return prospects.restores_cni_file;
     }
 
-    let restores_services =
-        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxy_responsible(sample) && !outage.has_cilium);
+    let restores_services = sample
+        .confirmed_service_outage()
+        .is_some_and(|outage| outage.is_kube_proxy_responsible(sample) && !outage.has_cilium);
     restores_services || sample.host_faults.iter().any(|fault| fault.is_restored_by_start)
 }
 
@@ -218,12 +231,13 @@ fn check_restart_is_safe(
     }
 }
 
-/// The time from `unix` until `own` may restart. The servers take their turns in the order of their addresses.
-fn time_until_turn(own: IpAddr, others: &[SocketAddr], unix: u64) -> Duration {
-    let servers: BTreeSet<_> = others.iter().map(SocketAddr::ip).chain([own]).collect();
-    let round = servers.len() as u64 * TURN_SECONDS;
-    let start = servers.range(..own).count() as u64 * TURN_SECONDS;
+/// The time from `unix_now` until `own_address` may restart. The servers take their turns in the order of their
+/// addresses. Each may restart only in the first half of its turn.
+fn time_until_turn(own_address: IpAddr, others: &[SocketAddr], unix_now: u64) -> Duration {
+    let servers: BTreeSet<_> = others.iter().map(SocketAddr::ip).chain([own_address]).collect();
+    let round_seconds = servers.len() as u64 * TURN_SECONDS;
+    let turn_offset = servers.range(..own_address).count() as u64 * TURN_SECONDS;
 
-    let since_start = (unix + round - start) % round;
-    Duration::from_secs(if since_start < TURN_SECONDS / 2 { 0 } else { round - since_start })
+    let since_start = (unix_now + round_seconds - turn_offset) % round_seconds;
+    Duration::from_secs(if since_start < TURN_SECONDS / 2 { 0 } else { round_seconds - since_start })
 }

@@ -74,11 +74,15 @@ fn reason_to_sign(finding: &Finding, class: Option<FaultClass>) -> Reason {
         RuleAction::Restart => finding.reason,
         RuleAction::None if matches!(finding.withheld, Some(Withheld::CameBack { .. })) && votable => Reason::CameBack,
         RuleAction::None if votable => Reason::WantsHuman,
-        RuleAction::None if finding.page && finding.verdict != Verdict::Down => match finding.reason {
-            _ if finding.frozen => Reason::HostInDoubt,
-            reason if reason.calls_human() => reason,
-            _ => Reason::WantsHuman,
-        },
+        RuleAction::None if finding.page && finding.verdict != Verdict::Down => {
+            if finding.frozen {
+                Reason::HostInDoubt
+            } else if finding.reason.calls_human() {
+                finding.reason
+            } else {
+                Reason::WantsHuman
+            }
+        }
         // Report `CannotSee` in place of `WrongPeer`. The warden would page for `WrongPeer`, and this finding must not
         // cause a page.
         RuleAction::None if finding.reason == Reason::WrongPeer => Reason::CannotSee,

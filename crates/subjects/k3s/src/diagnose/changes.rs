@@ -10,14 +10,14 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct LogChanges {
     /// The baseline to compare with: the last stable invocation of k3s or, if none was stable, the first in the log.
-    earlier: Option<Fingerprint>,
+    baseline: Option<Fingerprint>,
     current: Fingerprint,
     /// When the current invocation of k3s logged that it was up.
     up_since: Option<Duration>,
     /// Whether systemd has logged a start of k3s and no stop or exit since. A reboot in that state counts as an unclean
     /// shutdown. If the log has no systemd lines, this stays false and no reboot counts as unclean.
-    started: bool,
-    unclean: bool,
+    is_unit_started: bool,
+    had_unclean_shutdown: bool,
 }
 
 impl LogChanges {
@@ -26,43 +26,46 @@ impl LogChanges {
         if let Some(version) = record.version() {
             self.current.version = Some(version.to_owned());
             self.up_since = None;
-            self.earlier.get_or_insert_with(|| self.current.clone());
-        } else if record.is_up() {
+            self.baseline.get_or_insert_with(|| self.current.clone());
+        } else if record.reports_k3s_up() {
             self.up_since = Some(now);
         } else if self.up_since.is_some_and(|since| now.saturating_sub(since) >= STABLE_UPTIME) {
-            self.earlier.get_or_insert_default().clone_from(&self.current);
-            self.unclean = false;
+            self.baseline.get_or_insert_default().clone_from(&self.current);
+            self.had_unclean_shutdown = false;
         }
     }
 
+    /// Notes whether one of systemd's messages starts or stops k3s's unit.
     pub(crate) fn note_systemd_line(&mut self, line: &str) {
         if !line.contains("k3s") && !line.contains("Lightweight Kubernetes") {
             return;
         }
         if line.starts_with("Starting ") || line.starts_with("Started ") {
-            self.started = true;
+            self.is_unit_started = true;
         } else if ["Stopp", "Failed", "Deactivated", "Main process exited"].iter().any(|word| line.contains(word)) {
-            self.started = false;
+            self.is_unit_started = false;
             self.up_since = None;
         }
     }
 
+    /// Notes the kernel's version if `line` is its `Linux version` banner.
     pub(crate) fn note_kernel_line(&mut self, line: &str) {
         if let Some(rest) = line.strip_prefix("Linux version ") {
             self.current.kernel = Some(rest.chars().take_while(char::is_ascii_graphic).take(64).collect());
         }
     }
 
+    /// Notes a reboot. It is unclean if k3s's unit was not stopped first.
     pub(crate) fn note_reboot(&mut self) {
-        self.unclean |= std::mem::take(&mut self.started);
+        self.had_unclean_shutdown |= std::mem::take(&mut self.is_unit_started);
         self.up_since = None;
     }
 
     /// What differs between the baseline and the last run in the log, if anything.
-    pub(crate) fn changes(&self) -> Option<ChangeSummary> {
-        let earlier = self.earlier.as_ref().unwrap_or(&self.current);
+    pub(crate) fn summarise(&self) -> Option<ChangeSummary> {
+        let baseline = self.baseline.as_ref().unwrap_or(&self.current);
         Some(
-            ChangeSummary::between(earlier, &self.current, self.unclean)?
+            ChangeSummary::between(baseline, &self.current, self.had_unclean_shutdown)?
                 .prefixed_with_since("an earlier run in this log"),
         )
     }

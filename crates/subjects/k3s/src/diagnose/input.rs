@@ -25,7 +25,7 @@ const MAX_RUNS: usize = 8;
 /// Maximum size of one `json-pretty` entry, in bytes.
 const MAX_PRETTY_ENTRY_BYTES: usize = 256 * 1024;
 /// The time assumed to pass per line that has no journal timestamp, so that old errors still expire.
-const UNTIMED_LINE: Duration = Duration::from_millis(50);
+const TIME_PER_UNTIMED_LINE: Duration = Duration::from_millis(50);
 
 /// Matches the `TIME [HOST] IDENTIFIER[PID]: ` prefix of a line in syslog or in journalctl's short formats.
 static JOURNAL_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
@@ -50,7 +50,7 @@ static SYSTEMD_MESSAGE: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// How systemd and systemctl say that they will not even try to start a unit.
-const REFUSALS: [&str; 6] = [
+const START_REFUSALS: [&str; 6] = [
     ". Refusing.",
     "has a bad unit file setting",
     "Unit configuration has fatal error",
@@ -82,13 +82,13 @@ pub struct LoggedRun {
     pub log: RunLog,
     pub fatal: Option<String>,
     /// Whether systemd reported that k3s exited.
-    pub exited: bool,
+    pub has_exited: bool,
     /// The exit status that systemd reported.
-    pub code: Option<i32>,
+    pub exit_code: Option<i32>,
     /// Time from this invocation's last line to the last line of the input.
     pub ended_ago: Duration,
     /// The failure of containerd's last start, if the input is containerd's own log.
-    pub containerd: Option<ContainerdFailure>,
+    pub containerd_failure: Option<ContainerdFailure>,
     /// Whether flannel last reported that its link is gone.
     pub(crate) has_lost_link: bool,
     /// Whether k3s reported that it was removed from etcd. It does so after it has written the tombstone file.
@@ -101,13 +101,23 @@ pub struct SavedLog {
     /// Oldest first.
     pub runs: Vec<LoggedRun>,
     /// Whether any line had the format of a k3s log.
-    pub recognised: bool,
+    pub is_recognised: bool,
     /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
     pub last_exit: Option<String>,
-    pub obstacle: Option<StartBlocker>,
+    pub start_blocker: Option<StartBlocker>,
     pub changes: Option<ChangeSummary>,
     pub(crate) lifecycle: UnitLifecycle,
     pub(crate) warm_up: WarmUpStats,
+}
+
+/// How a run in a saved log ends, according to systemd's messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RunEnd {
+    /// The log ends or another run begins, without a message about an exit.
+    NoExitReported,
+    Exited,
+    /// A signal killed k3s.
+    Killed,
 }
 
 #[derive(Default)]
@@ -115,7 +125,7 @@ struct SavedLogParser {
     /// The result so far, without its runs and changes.
     log: SavedLog,
     /// The invocations of k3s that have ended, each with the time of its last log line.
-    finished: VecDeque<(LoggedRun, Duration)>,
+    finished_runs: VecDeque<(LoggedRun, Duration)>,
     tally: ErrorTally,
     invocation: Option<InvocationId>,
     now: Duration,
@@ -124,14 +134,14 @@ struct SavedLogParser {
     /// Indentation of the first line. It is stripped from every line, because a pasted log may be indented as a whole.
     indent: Option<usize>,
     /// The `json-pretty` entry that is being read.
-    pretty: Option<String>,
+    open_pretty_entry: Option<String>,
     /// The last command traced by `sh -x`. Cleared when other output follows.
-    traced: Option<String>,
+    last_traced_command: Option<String>,
     /// The boot id of the last JSON entry.
     boot: Option<String>,
     changes: LogChanges,
     /// Scans the input in case it is containerd's log. `None` until a line looks like the start of such a log.
-    containerd: Option<ContainerdLogScanner>,
+    containerd_scanner: Option<ContainerdLogScanner>,
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
     /// etcd can log the same errors as containerd.
     has_k3s_lines: bool,
@@ -149,39 +159,40 @@ pub fn read_saved_log(mut input: impl BufRead) -> Result<SavedLog, InputError> {
         _ => {}
     }
 
-    let mut reader = SavedLogParser::default();
+    let mut parser = SavedLogParser::default();
     let mut bytes = Vec::new();
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
-    let mut held = String::new();
+    let mut pending_line = String::new();
     while read_bounded_line(&mut input, &mut bytes)?.is_some() {
         for line in pasted::restore_line(&bytes).lines().filter(|line| !line.trim().is_empty()) {
-            if is_wrapped_onto(&held, line) {
-                held = format!("{} {}", held.trim_end(), line.trim_start());
+            if is_wrapped_onto(&pending_line, line) {
+                pending_line = format!("{} {}", pending_line.trim_end(), line.trim_start());
             } else {
-                reader.handle_line(&std::mem::replace(&mut held, line.to_owned()));
+                parser.handle_line(&std::mem::replace(&mut pending_line, line.to_owned()));
             }
         }
     }
 
-    reader.handle_line(&held);
-    reader.finish_run(false, false);
+    parser.handle_line(&pending_line);
+    parser.finish_run(RunEnd::NoExitReported);
 
-    let end = reader.now;
-    let containerd = if reader.has_k3s_lines { None } else { reader.containerd.and_then(|scanner| scanner.failure) };
-    reader.log.recognised |= containerd.is_some();
-    let runs = reader.finished.into_iter().map(|(run, at)| LoggedRun {
-        ended_ago: end.saturating_sub(at),
-        containerd: containerd.clone(),
+    let last_line_at = parser.now;
+    let containerd =
+        if parser.has_k3s_lines { None } else { parser.containerd_scanner.and_then(|scanner| scanner.failure) };
+    parser.log.is_recognised |= containerd.is_some();
+    let runs = parser.finished_runs.into_iter().map(|(run, at)| LoggedRun {
+        ended_ago: last_line_at.saturating_sub(at),
+        containerd_failure: containerd.clone(),
         ..run
     });
-    Ok(SavedLog { runs: runs.collect(), changes: reader.changes.changes(), ..reader.log })
+    Ok(SavedLog { runs: runs.collect(), changes: parser.changes.summarise(), ..parser.log })
 }
 
 /// Whether `next` is the rest of `line`, which was wrapped when it was pasted into a report.
 fn is_wrapped_onto(line: &str, next: &str) -> bool {
     let line = line.trim();
     let rest = next.trim_start_matches(' ');
-    if line.len() >= crate::log::MAX_LINE || line.starts_with("goroutine ") {
+    if line.len() >= crate::log::MAX_LINE_BYTES || line.starts_with("goroutine ") {
         return false;
     }
 
@@ -193,7 +204,7 @@ fn is_wrapped_onto(line: &str, next: &str) -> bool {
 
 /// Whether `line` looks like the start of a log entry, and so cannot be the rest of a wrapped line.
 fn starts_new_entry(line: &str) -> bool {
-    LogRecord::parse(line).is_none_or(|record| record.structured || record.severity >= Severity::Error)
+    LogRecord::parse(line).is_none_or(|record| record.is_structured || record.severity >= Severity::Error)
         || line.starts_with(['{', '-'])
         || JOURNAL_PREFIX.is_match(line)
         || SYSTEMD_MESSAGE.is_match(line)
@@ -202,8 +213,8 @@ fn starts_new_entry(line: &str) -> bool {
 
 /// Whether systemd or systemctl says in `line` that it will not even try to start k3s.
 fn is_start_refusal(line: &str) -> bool {
-    let about = ["Failed to start ", "Failed to restart "].iter().find_map(|start| line.strip_prefix(start));
-    about.unwrap_or(line).starts_with("k3s") && REFUSALS.iter().any(|words| line.contains(words))
+    let unit_and_reason = ["Failed to start ", "Failed to restart "].iter().find_map(|start| line.strip_prefix(start));
+    unit_and_reason.unwrap_or(line).starts_with("k3s") && START_REFUSALS.iter().any(|words| line.contains(words))
 }
 
 impl SavedLogParser {
@@ -218,18 +229,18 @@ impl SavedLogParser {
         let line = line[indent.min(first_indent)..].trim_end();
         let is_journalctl_remark = line.starts_with("-- ") || line.starts_with('░');
 
-        if let Some(mut entry) = self.pretty.take() {
+        if let Some(mut entry) = self.open_pretty_entry.take() {
             entry.push_str(line);
             if line == "}" {
                 self.try_handle_json(&entry);
             } else if entry.len() < MAX_PRETTY_ENTRY_BYTES {
-                self.pretty = Some(entry);
+                self.open_pretty_entry = Some(entry);
             }
         } else if line == "{" {
-            self.pretty = Some(line.to_owned());
+            self.open_pretty_entry = Some(line.to_owned());
         } else if line.starts_with("-- Boot ") || line.starts_with("-- Reboot") {
             self.changes.note_reboot();
-            self.finish_run(false, false);
+            self.finish_run(RunEnd::NoExitReported);
         } else if !is_journalctl_remark {
             let was_json = self.try_handle_json(line);
             if !was_json {
@@ -262,25 +273,25 @@ impl SavedLogParser {
         }
         if entry.run.is_some() && entry.run != self.invocation && identifier != Some("systemd") {
             if self.invocation.is_some() {
-                self.finish_run(false, false);
+                self.finish_run(RunEnd::NoExitReported);
             }
             self.invocation = entry.run;
         }
 
-        self.now = entry.time.unwrap_or(self.now + UNTIMED_LINE).max(self.now);
+        self.now = entry.time.unwrap_or(self.now + TIME_PER_UNTIMED_LINE).max(self.now);
         self.handle_message(&entry.line, identifier, entry.pid);
         true
     }
 
     /// Handles a plain-text line. Its prefix, if it has one, gives the time and the sender of the message.
     fn handle_text_line(&mut self, line: &str) {
-        let is_record = |line: &str| LogRecord::parse(line).is_some_and(|record| record.structured);
-        let other = OTHER_PREFIX.captures(line);
-        let line = &line[other.as_ref().map_or(0, |other| other[0].len())..];
+        let is_record = |line: &str| LogRecord::parse(line).is_some_and(|record| record.is_structured);
+        let other_prefix = OTHER_PREFIX.captures(line);
+        let line = &line[other_prefix.as_ref().map_or(0, |other_prefix| other_prefix[0].len())..];
 
         let prefix = if is_record(line) { None } else { JOURNAL_PREFIX.captures(line) };
         let Some(prefix) = prefix else {
-            self.now += UNTIMED_LINE;
+            self.now += TIME_PER_UNTIMED_LINE;
             // Strip the timestamp added by `docker logs -t` or `kubectl logs --timestamps`.
             let message = match line.split_once("Z ") {
                 Some((time, rest)) if time.len() < 32 && is_record(rest.trim_start_matches(' ')) => {
@@ -288,7 +299,8 @@ impl SavedLogParser {
                 }
                 _ => line,
             };
-            let identifier = other.and_then(|other| other.name("identifier")).map(|name| name.as_str());
+            let identifier =
+                other_prefix.and_then(|other_prefix| other_prefix.name("identifier")).map(|name| name.as_str());
             return self.handle_message(message, identifier, None);
         };
 
@@ -311,16 +323,19 @@ impl SavedLogParser {
             .time_of_day
             .replace(seconds)
             .map_or(0, |before| (seconds + SECONDS_PER_DAY - before) % SECONDS_PER_DAY);
-        self.now += Duration::from_secs(if step > SECONDS_PER_DAY - 3700 { 0 } else { step });
+        let has_clock_gone_back = step > SECONDS_PER_DAY - 3700;
+        if !has_clock_gone_back {
+            self.now += Duration::from_secs(step);
+        }
     }
 
     /// Handles one message, without its journal prefix, according to its sender `identifier`.
     fn handle_message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
         if is_start_refusal(line) {
-            self.log.recognised = true;
+            self.log.is_recognised = true;
             // The first line has the reason.
-            if !matches!(self.log.obstacle, Some(StartBlocker::Refusal(_))) {
-                self.log.obstacle = Some(StartBlocker::Refusal(untrusted::safe_line(line)));
+            if !matches!(self.log.start_blocker, Some(StartBlocker::Refusal(_))) {
+                self.log.start_blocker = Some(StartBlocker::Refusal(untrusted::safe_line(line)));
             }
             return;
         }
@@ -340,16 +355,17 @@ impl SavedLogParser {
         self.log.lifecycle.note_systemd_line(line);
 
         if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
-            self.log.obstacle = self.traced.take().map(StartBlocker::Command);
+            self.log.start_blocker = self.last_traced_command.take().map(StartBlocker::Command);
             self.log.last_exit.get_or_insert_with(|| untrusted::safe_line(line));
         }
-        if let Some((_, how)) = line.split_once("Main process exited") {
-            self.traced = None;
-            self.log.obstacle = None;
-            self.log.last_exit = Some(untrusted::safe_line(how.trim_start_matches([',', ' '])));
-            self.finish_run(true, line.contains("code=killed"));
-            if let Some((run, _)) = self.finished.back_mut() {
-                run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
+        if let Some((_, exit_details)) = line.split_once("Main process exited") {
+            self.last_traced_command = None;
+            self.log.start_blocker = None;
+            self.log.last_exit = Some(untrusted::safe_line(exit_details.trim_start_matches([',', ' '])));
+            self.finish_run(if line.contains("code=killed") { RunEnd::Killed } else { RunEnd::Exited });
+            if let Some((run, _)) = self.finished_runs.back_mut() {
+                run.exit_code =
+                    exit_details.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
             }
         }
     }
@@ -357,28 +373,29 @@ impl SavedLogParser {
     /// Handles a line from k3s, containerd or one of the unit's helper commands.
     fn handle_unit_output(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
         let Some(record) = LogRecord::parse(line) else { return self.tally.add_line(line, self.now, pid) };
+        // `sh -x` traces each command after `+ `. Keep the last one before an `exit`, in case the start fails there.
         match line.strip_prefix("+ ") {
             Some(command) if command.starts_with("exit ") => {}
-            command => self.traced = command.map(untrusted::safe_line),
+            command => self.last_traced_command = command.map(untrusted::safe_line),
         }
-        self.log.recognised |= self.traced.is_some() && identifier == Some("sh");
+        self.log.is_recognised |= self.last_traced_command.is_some() && identifier == Some("sh");
 
         self.has_k3s_lines |= identifier.is_some() || record.starts_run();
-        if self.containerd.is_some() || ContainerdLogScanner::begins_log(line) {
-            self.containerd.get_or_insert_default().scan_line(line);
+        if self.containerd_scanner.is_some() || ContainerdLogScanner::can_begin_run(line) {
+            self.containerd_scanner.get_or_insert_default().scan_line(line);
         }
         self.changes.note_k3s_line(&record, self.now);
         self.log.lifecycle.note_k3s_line(line, &record);
         self.log.warm_up.note_k3s_line(&record, self.now);
-        self.log.recognised |= record.structured || record.severity == Severity::Fatal;
+        self.log.is_recognised |= record.is_structured || record.severity == Severity::Fatal;
 
         // Forget a refusal if k3s logs after it. systemd also refuses an edited unit at a reload, while k3s runs on.
-        if record.structured && matches!(self.log.obstacle, Some(StartBlocker::Refusal(_))) {
-            self.log.obstacle = None;
+        if record.is_structured && matches!(self.log.start_blocker, Some(StartBlocker::Refusal(_))) {
+            self.log.start_blocker = None;
         }
         if record.starts_run() {
-            self.log.obstacle = None;
-            self.finish_run(false, false);
+            self.log.start_blocker = None;
+            self.finish_run(RunEnd::NoExitReported);
         }
 
         self.has_lost_link = reports_lost_link(record.body).unwrap_or(self.has_lost_link);
@@ -387,15 +404,15 @@ impl SavedLogParser {
         // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
         // output, which may come from the unit's helper commands or leftover container shims.
         let reports_failure = record.severity > Severity::Routine || record.minor.is_some();
-        if !self.tally.is_empty() || record.structured || reports_failure {
+        if !self.tally.is_empty() || record.is_structured || reports_failure {
             self.tally.add_line(line, self.now, pid);
         }
     }
 
-    /// Ends the current run and stores its summary. `exited` says that systemd reported its exit, and `killed` that a
-    /// signal caused it.
-    fn finish_run(&mut self, exited: bool, killed: bool) {
-        self.tally.flush();
+    /// Ends the current run and stores its summary.
+    fn finish_run(&mut self, end: RunEnd) {
+        let exited = end != RunEnd::NoExitReported;
+        self.tally.flush_open_record();
         let tally = std::mem::take(&mut self.tally);
         let has_lost_link = std::mem::take(&mut self.has_lost_link);
         let has_tombstone = std::mem::take(&mut self.has_tombstone);
@@ -406,24 +423,24 @@ impl SavedLogParser {
         let mut run = LoggedRun {
             log: tally.summary(self.now),
             fatal: tally.fatal_line(),
-            exited,
+            has_exited: exited,
             has_lost_link,
             has_tombstone,
             ..LoggedRun::default()
         };
         // The last line of a killed process does not explain its exit.
-        if killed {
+        if end == RunEnd::Killed {
             run.fatal = None;
             run.log.last_error = None;
         }
 
         // Drop the previous run if it has no exit and no errors. Such a run usually holds only the lines before
         // `Starting k3s`, such as those about unpacking the data directory.
-        self.finished.pop_back_if(|(last, _)| !last.exited && last.log.errors.is_empty());
-        if self.finished.len() == MAX_RUNS {
-            self.finished.pop_front();
+        self.finished_runs.pop_back_if(|(last, _)| !last.has_exited && last.log.errors.is_empty());
+        if self.finished_runs.len() == MAX_RUNS {
+            self.finished_runs.pop_front();
         }
-        self.finished.push_back((run, self.now));
+        self.finished_runs.push_back((run, self.now));
     }
 }
 

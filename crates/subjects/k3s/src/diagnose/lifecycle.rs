@@ -28,9 +28,9 @@ pub(crate) enum LifecyclePhase {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UnitLifecycle {
     /// The role in the last `Starting k3s` line.
-    announced: Option<NodeRole>,
+    announced_role: Option<NodeRole>,
     /// The role that other lines suggest.
-    suggested: Option<NodeRole>,
+    suggested_role: Option<NodeRole>,
     pub(crate) phase: Option<LifecyclePhase>,
     /// Whether systemd restarted k3s by itself since the last requested stop.
     pub(crate) was_restarted: bool,
@@ -40,14 +40,14 @@ pub(crate) struct UnitLifecycle {
 
 impl UnitLifecycle {
     pub(crate) fn role(&self) -> Option<NodeRole> {
-        self.announced.or(self.suggested)
+        self.announced_role.or(self.suggested_role)
     }
 
     /// Updates the phase from one of systemd's messages. `Started` does not count as [`LifecyclePhase::Up`], because
     /// with `Type=exec` systemd logs it before k3s has done anything.
     pub(super) fn note_systemd_line(&mut self, line: &str) {
         if line.contains("k3s-agent.service") {
-            self.suggested = Some(NodeRole::Agent);
+            self.suggested_role = Some(NodeRole::Agent);
         }
 
         if line.starts_with("Stopping ") {
@@ -69,20 +69,20 @@ impl UnitLifecycle {
     pub(super) fn note_k3s_line(&mut self, line: &str, record: &LogRecord<'_>) {
         if record.starts_run() {
             let is_worker = record.body.starts_with("Starting k3s agent ");
-            self.announced = Some(if is_worker { NodeRole::Agent } else { NodeRole::Server });
+            self.announced_role = Some(if is_worker { NodeRole::Agent } else { NodeRole::Server });
             self.phase = Some(LifecyclePhase::Starting);
             self.is_stopped = false;
-        } else if record.is_up() {
+        } else if record.reports_k3s_up() {
             self.phase = Some(LifecyclePhase::Up);
         }
 
-        if self.announced.is_some() {
+        if self.announced_role.is_some() {
             return;
         }
         if SERVER_ONLY_TEXT.iter().any(|text| line.contains(text)) {
-            self.suggested = Some(NodeRole::Server);
+            self.suggested_role = Some(NodeRole::Server);
         } else if WORKER_ONLY_TEXT.iter().any(|text| line.contains(text)) {
-            self.suggested.get_or_insert(NodeRole::Agent);
+            self.suggested_role.get_or_insert(NodeRole::Agent);
         }
     }
 }

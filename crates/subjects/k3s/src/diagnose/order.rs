@@ -17,7 +17,7 @@ const DECISIVE_LEAD: i32 = 16;
 
 /// A time of day after the digits of its date, a journal entry's time, or the seconds of `short-monotonic` or
 /// `short-unix`.
-static TIME: LazyLock<Regex> = LazyLock::new(|| {
+static TIMESTAMP_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = concat!(
         r"(?-u)(?<date>[0-9-]*)[ T](?<clock>[0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]+)?)",
         r#"|__REALTIME_TIMESTAMP" ?: ?"(?<micros>[0-9]+)|^\[? *(?<seconds>[0-9]+\.[0-9]{6})\b"#
@@ -28,9 +28,9 @@ static TIME: LazyLock<Regex> = LazyLock::new(|| {
 #[derive(Default)]
 struct DirectionVotes {
     /// The last time at each position in a line, for each date. Only times of the same date are compared.
-    last: BTreeMap<(usize, Vec<u8>), f64>,
+    last_times: BTreeMap<(usize, Vec<u8>), f64>,
     /// Steps forward in time, less the steps back.
-    lead: i32,
+    forward_lead: i32,
 }
 
 impl DirectionVotes {
@@ -38,30 +38,31 @@ impl DirectionVotes {
     /// equals the last one. Then the program's own time does.
     fn count_line(&mut self, line: &[u8]) {
         let mut vote = 0;
-        for (position, found) in TIME.captures_iter(line).take(2).enumerate() {
+        for (position, found) in TIMESTAMP_PATTERN.captures_iter(line).take(2).enumerate() {
             let text = ["clock", "micros", "seconds"].into_iter().find_map(|name| found.name(name));
             let text = text.map(|text| String::from_utf8_lossy(text.as_bytes()).replace(':', ""));
             let Some(time) = text.and_then(|text| text.parse::<f64>().ok()) else { continue };
             let date = found.name("date").map(|date| date.as_bytes().to_vec()).unwrap_or_default();
 
-            let last = self.last.insert((position, date), time);
+            let last = self.last_times.insert((position, date), time);
             if vote == 0
                 && let Some(last) = last
             {
                 vote = i32::from(time > last) - i32::from(time < last);
             }
         }
-        self.lead += vote;
+        self.forward_lead += vote;
     }
 }
 
-/// The log with its oldest line first. One that is in that order already is passed through.
+/// The log with its oldest line first. One that is in that order already is passed through. The direction is judged
+/// from the timestamps of its first lines.
 pub fn oldest_first(input: impl BufRead) -> io::Result<impl BufRead> {
     let mut input = input.take(MAX_UNDECIDED_BYTES);
     let mut head = Vec::new();
     let mut votes = DirectionVotes::default();
 
-    while votes.lead.abs() < DECISIVE_LEAD {
+    while votes.forward_lead.abs() < DECISIVE_LEAD {
         let start = head.len();
         if input.read_until(b'\n', &mut head)? == 0 {
             break;
@@ -69,7 +70,7 @@ pub fn oldest_first(input: impl BufRead) -> io::Result<impl BufRead> {
         votes.count_line(&head[start..]);
     }
 
-    if votes.lead >= 0 {
+    if votes.forward_lead >= 0 {
         input.set_limit(u64::MAX);
         return Ok(Cursor::new(head).chain(input));
     }

@@ -8,7 +8,8 @@ const LATIN_1_NO_BREAK_SPACE: u8 = 0xa0;
 const ENTITIES: [(&str, &str); 7] =
     [("&nbsp;", " "), ("&quot;", "\""), ("&#34;", "\""), ("&#39;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
 
-/// The text of a line as k3s wrote it, without control characters.
+/// The text of a pasted line as k3s wrote it: without control characters, HTML entities and typographic quotes or
+/// dashes.
 pub(super) fn restore_line(bytes: &[u8]) -> String {
     let mut text = strip_controls(&decode_lossily(bytes));
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 /// A run that has outlived the previous one by this long is no longer taken for part of a crash loop.
 const SETTLED_AFTER: Duration = Duration::from_secs(300);
 
-const NO_BASIS: &str = "a guess: the log shows no start, exit or known error";
-const RESTARTED: &str = "k3s exited and was restarted";
+const PURE_GUESS_BASIS: &str = "a guess: the log shows no start, exit or known error";
+const RESTARTED_BASIS: &str = "k3s exited and was restarted";
 
 /// The role and state that a diagnosis assumes.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ impl DiagnosisScenario {
     pub fn infer(role: Option<NodeRole>, state: Option<AssumedState>, log: &SavedLog) -> Self {
         let (role, role_basis) = match (role, log.lifecycle.role()) {
             (Some(role), _) => (role, None),
-            _ if state == Some(AssumedState::CutOff) => (NodeRole::Agent, Some("only a worker can be cut off")),
+            (None, _) if state == Some(AssumedState::CutOff) => (NodeRole::Agent, Some("only a worker can be cut off")),
             (None, Some(role)) => (role, Some("the log shows it")),
             (None, None) => (NodeRole::Server, Some("a guess: the log does not show the role")),
         };
@@ -58,18 +58,18 @@ impl DiagnosisScenario {
 
     /// Whether neither the user nor anything in the log gave a reason for the state.
     pub fn is_pure_guess(&self) -> bool {
-        self.state_basis == Some(NO_BASIS)
+        self.state_basis == Some(PURE_GUESS_BASIS)
     }
 
     /// Whether `finding` depends on assumed probe results or further exits, which the log does not show.
-    pub fn is_conditional(&self, finding: &Finding) -> bool {
+    pub fn depends_on_assumptions(&self, finding: &Finding) -> bool {
         let table = RuleTable::built_in();
         let Some(rule) = table.row(&finding.row) else { return false };
 
         match self.state {
             AssumedState::Failed => false,
             AssumedState::CrashLoop => {
-                self.state_basis.is_some_and(|basis| basis != RESTARTED) && !table.is_specific(rule)
+                self.state_basis.is_some_and(|basis| basis != RESTARTED_BASIS) && !table.is_specific_rule(rule)
             }
             _ => rule.when.is_soft() || finding.row == self.finding_without_log().row,
         }
@@ -78,17 +78,22 @@ impl DiagnosisScenario {
     /// The text of `finding`, reworded where necessary so that it does not state an assumption as a fact.
     pub fn explanation(&self, finding: &Finding) -> String {
         let says = &finding.says;
-        if !self.is_conditional(finding) {
+        if !self.depends_on_assumptions(finding) {
             return says.clone();
         }
 
         let assumed = self.finding_without_log();
         let is_guess = self.state_basis.is_some() && finding.row == assumed.row;
-        match says.strip_prefix(&format!("{}. ", first_sentence(&assumed.says))) {
-            _ if is_guess && *says == assumed.says => "The log shows no known cause.".to_owned(),
-            Some(cause) if is_guess => cause.to_owned(),
-            _ => format!("If the assumed state holds: {says}"),
+        if is_guess && *says == assumed.says {
+            return "The log shows no known cause.".to_owned();
         }
+
+        // A guessed state's symptom is left out, so that only the cause from the log remains.
+        let symptom = format!("{}. ", first_sentence(&assumed.says));
+        if is_guess && let Some(cause) = says.strip_prefix(&symptom) {
+            return cause.to_owned();
+        }
+        format!("If the assumed state holds: {says}")
     }
 
     /// The finding that the state alone gives.
@@ -121,25 +126,26 @@ impl DiagnosisScenario {
 /// The state and its reason, if the log shows that k3s has exited or keeps exiting.
 fn infer_exited_state(log: &SavedLog) -> Option<(AssumedState, &'static str)> {
     let lifecycle = log.lifecycle;
-    let has_crashed = |run: &&LoggedRun| run.ended_ago < SETTLED_AFTER && (run.exited || run.fatal.is_some());
+    let has_crashed = |run: &&LoggedRun| run.ended_ago < SETTLED_AFTER && (run.has_exited || run.fatal.is_some());
     let crashes = log.runs.iter().filter(has_crashed).count();
     let ends_fatally = log.runs.last().is_some_and(|run| run.fatal.is_some()) && !lifecycle.is_stopped;
-    let restarts = (AssumedState::CrashLoop, RESTARTED);
+    let crash_loop = (AssumedState::CrashLoop, RESTARTED_BASIS);
 
     match lifecycle.phase {
         Some(LifecyclePhase::StartLimitReached) => Some((AssumedState::Failed, "systemd gave up restarting k3s")),
-        Some(LifecyclePhase::RestartScheduled) => Some(restarts),
-        Some(LifecyclePhase::Exited) if lifecycle.was_restarted || crashes > 1 => Some(restarts),
+        Some(LifecyclePhase::RestartScheduled) => Some(crash_loop),
+        Some(LifecyclePhase::Exited) if lifecycle.was_restarted || crashes > 1 => Some(crash_loop),
         Some(LifecyclePhase::Exited) => Some((AssumedState::Failed, "k3s exited, and the log shows no restart")),
         _ if ends_fatally => {
             Some((AssumedState::CrashLoop, "the log ends with a fatal error, and k3s's unit normally restarts"))
         }
-        Some(LifecyclePhase::Starting) if crashes > 0 && !lifecycle.is_stopped => Some(restarts),
+        Some(LifecyclePhase::Starting) if crashes > 0 && !lifecycle.is_stopped => Some(crash_loop),
         _ => None,
     }
 }
 
-/// The state and its reason, if the log shows no exit.
+/// The state and its reason, if the log shows no exit. It prefers the first state in which the log's errors change the
+/// diagnosis.
 fn infer_live_state(role: NodeRole, log: &SavedLog) -> (AssumedState, &'static str) {
     const GUESS: &str = "a guess: the log shows no start or exit";
 
@@ -162,8 +168,11 @@ fn infer_live_state(role: NodeRole, log: &SavedLog) -> (AssumedState, &'static s
             .is_some_and(|rule| rule.when.fatal.is_some())
     };
 
+    if run.as_ref().is_some_and(|run| run.has_tombstone) {
+        return (AssumedState::Unready, "its etcd has stopped");
+    }
+
     match log.lifecycle.phase {
-        _ if run.as_ref().is_some_and(|run| run.has_tombstone) => (AssumedState::Unready, "its etcd has stopped"),
         Some(LifecyclePhase::Up) | None if is_explained(AssumedState::Running) => {
             (AssumedState::Running, "the fault in the log does not fail a health check")
         }
@@ -185,6 +194,6 @@ fn infer_live_state(role: NodeRole, log: &SavedLog) -> (AssumedState, &'static s
             (AssumedState::CrashLoop, "a guess: the log ends with an error that makes k3s exit")
         }
         // With nothing to go on, assume the state whose diagnosis never asks for a restart.
-        None => (AssumedState::Starting, NO_BASIS),
+        None => (AssumedState::Starting, PURE_GUESS_BASIS),
     }
 }

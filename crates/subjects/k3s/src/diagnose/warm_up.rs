@@ -3,7 +3,7 @@
 //! k3s reports that it is up before its kubelet and controllers run. As those start, they log errors and overload the
 //! API server, and a saved log has no probe results to show that this has passed.
 
-use crate::decision::causes::names_cause;
+use crate::decision::causes::shows_known_cause;
 use crate::log::ErrorLine;
 use crate::log::record::{LogRecord, Severity};
 use crate::settings::config::DEFAULT_GRACE;
@@ -20,13 +20,14 @@ pub(crate) struct WarmUpStats {
 }
 
 impl WarmUpStats {
+    /// Counts a record, and whether it reports a failure. The counts start again when k3s reports that it is up.
     pub(super) fn note_k3s_line(&mut self, record: &LogRecord<'_>, now: Duration) {
-        if record.is_up() {
+        if record.reports_k3s_up() {
             *self = Self { up_at: now, ..Self::default() };
         }
 
         self.lasted = now.saturating_sub(self.up_at);
-        self.records += usize::from(record.structured);
+        self.records += usize::from(record.is_structured);
         self.failures += usize::from(record.severity > Severity::Waiting);
     }
 
@@ -36,8 +37,8 @@ impl WarmUpStats {
         let table = RuleTable::built_in();
         let mostly_fails = self.failures * 2 > self.records;
         let shows_fault = |error: &ErrorLine| {
-            let is_late = error.age + DEFAULT_GRACE < self.lasted;
-            is_late || (mostly_fails && error.is_recurring()) || names_cause(&table, &error.line)
+            let is_after_grace = error.age + DEFAULT_GRACE < self.lasted;
+            is_after_grace || (mostly_fails && error.is_recurring()) || shows_known_cause(&table, &error.line)
         };
 
         errors.retain(shows_fault);

@@ -78,19 +78,23 @@ pub fn journalctl_arguments(unit: &str) -> Vec<String> {
     fixed.into_iter().chain([fields, format!("--lines={MAX_ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")]).collect()
 }
 
-/// Finds the newest fatal line of `unit` in the invocation `present`, or else in the invocation before it. If `present`
-/// is `None`, only the last invocation is searched. `journal` is the output of `journalctl` with
+/// Finds the newest fatal line of `unit` in its `running_invocation`, or else in the invocation before it. If none is
+/// running, only the last invocation is searched. `journal` is the output of `journalctl` with
 /// [`journalctl_arguments`].
 ///
 /// Malformed entries are skipped. Entries without an invocation id are skipped too, because they could be from any
 /// earlier invocation. journald can miss the id of a process that exits right after its first line.
-pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationId>) -> io::Result<Option<Fatal>> {
-    let mut runs: Vec<InvocationId> = present.into_iter().collect();
+pub fn last_fatal(
+    journal: impl BufRead,
+    unit: &str,
+    running_invocation: Option<InvocationId>,
+) -> io::Result<Option<Fatal>> {
+    let mut runs: Vec<InvocationId> = running_invocation.into_iter().collect();
     let max_runs = runs.len() + 1;
 
     // A line counts as fatal only if its process logged little after it. Entries come newest first, so keep for each
     // process the time of its last entry, and the number of ordinary log records that follow the current entry.
-    let mut ends: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
+    let mut process_tails: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
     let mut shutdown: Option<(u32, Fatal)> = None;
@@ -123,9 +127,10 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         let Some(process) = parse_number_field(&entry.process) else { continue };
         let Some(at) = parse_number_field(&entry.at) else { continue };
         // Entries are newest first, so the first one seen is the process's last.
-        let (end, records) = ends.entry((run, process)).or_insert((at, 0));
-        let before_end = end.saturating_sub(at);
-        let kept_running = shutdown.is_some() || before_end > MAX_TAIL_MICROS || *records > MAX_RECORDS_AFTER_FATAL;
+        let (last_entry_at, records_after) = process_tails.entry((run, process)).or_insert((at, 0));
+        let before_end = last_entry_at.saturating_sub(at);
+        let kept_running =
+            shutdown.is_some() || before_end > MAX_TAIL_MICROS || *records_after > MAX_RECORDS_AFTER_FATAL;
         let Some(message) = decode_text_field(&entry.message) else { continue };
         if kept_running && !message.contains(SHUTDOWN_REQUEST) {
             continue;
@@ -137,7 +142,7 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
         if is_shutdown_request(line) {
             match &shutdown {
-                Some((by, _)) if *by == process => return Ok(None),
+                Some((pid, _)) if *pid == process => return Ok(None),
                 None if before_end <= MAX_SHUTDOWN_MICROS => {
                     shutdown = Some((process, Fatal { line: mask_and_truncate(line), run }))
                 }
@@ -155,17 +160,17 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
             continuations.push_front(line.to_owned());
         } else {
             continuations.clear();
-            stack.truncate(panic::STACK_LINES - 1);
+            stack.truncate(panic::MAX_STACK_LINES - 1);
             stack.push_front(line.to_owned());
         }
-        *records += usize::from(is_record(line));
+        *records_after += usize::from(is_record(line));
     }
 
     Ok(shutdown.map(|(_, cause)| cause))
 }
 
-/// Reads on in `journal` for the record with which `process` announced the panic in `line`.
-fn read_panic_announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Result<Option<String>> {
+/// Reads on in `journal` for the record with which `pid` announced the panic in `line`.
+fn read_panic_announcement(journal: &mut impl BufRead, line: &str, pid: u32) -> io::Result<Option<String>> {
     if !panic::is_panic(line) {
         return Ok(None);
     }
@@ -176,7 +181,7 @@ fn read_panic_announcement(journal: &mut impl BufRead, line: &str, process: u32)
             break;
         }
         let Ok(entry) = serde_json::from_slice::<RawJournalEntry>(&bytes) else { continue };
-        if parse_number_field(&entry.process) != Some(process) {
+        if parse_number_field(&entry.process) != Some(pid) {
             continue;
         }
 
@@ -229,7 +234,8 @@ pub fn decode_text_field(message: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Reads the next line into `line`, up to [`MAX_ENTRY_BYTES`] bytes. Returns whether it fit, or `None` at the end.
+/// Reads the next line into `line`, up to [`MAX_ENTRY_BYTES`] bytes, and discards the rest of a longer one. Returns
+/// whether it fit, or `None` at the end of the input.
 pub(crate) fn read_bounded_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
     line.clear();
     match io::Read::take(&mut *reader, MAX_ENTRY_BYTES as u64).read_until(b'\n', line)? {

@@ -1,6 +1,6 @@
 //! Reads entries in `journalctl --output=json` format.
 
-use super::MAX_LINE;
+use super::MAX_LINE_BYTES;
 use super::fatal::{decode_text_field, parse_invocation_id, parse_number_field, read_bounded_line};
 use serde_json::Value;
 use std::io::{self, BufRead};
@@ -33,7 +33,7 @@ impl JournalctlEntry {
         let line = message.split(['\n', '\r']).next().unwrap_or_default();
         let string = |field: &str| entry[field].as_str().map(str::to_owned);
         Some(Self {
-            line: truncate_at_word(line, MAX_LINE).to_owned(),
+            line: truncate_at_word(line, MAX_LINE_BYTES).to_owned(),
             time: parse_number_field(&entry["__REALTIME_TIMESTAMP"]).map(Duration::from_micros),
             pid: parse_number_field(&entry["_PID"]),
             run: entry["_SYSTEMD_INVOCATION_ID"].as_str().and_then(parse_invocation_id),

@@ -4,7 +4,7 @@
 //! fields may show that the record is about a pod, so a record that lacks its end keeps only its first line. Values
 //! other than `err` are left out, because they hold a program's output or whole objects.
 
-use super::MAX_LINE;
+use super::MAX_LINE_BYTES;
 use zeta_bft_untrusted::mask::mask_lines;
 
 /// A record whose end has not been read yet.
@@ -31,7 +31,7 @@ impl OpenKlogRecord {
     /// line.
     pub(super) fn add_continuation(&mut self, line: &str) -> Option<String> {
         let Some(rest) = strip_value_closer(line) else {
-            if self.fields.ends_with(" err=") && self.value.len() < MAX_LINE {
+            if self.fields.ends_with(" err=") && self.value.len() < MAX_LINE_BYTES {
                 self.value.extend([line, "\n"]);
             }
             return None;
@@ -40,8 +40,9 @@ impl OpenKlogRecord {
         // Mask before joining the lines, because some secrets are recognised only by their line breaks.
         let value = mask_lines(&std::mem::take(&mut self.value)).replace('"', "\\\"");
         let record = format!("{}\"{}\"{rest}", self.fields, Vec::from_iter(value.split_whitespace()).join(" "));
+        // Another multi-line value may follow. If the record grows too long, keep only its first line.
         match strip_value_opener(&record) {
-            Some(fields) if fields.len() > 4 * MAX_LINE => Some(self.first_line.clone()),
+            Some(fields) if fields.len() > 4 * MAX_LINE_BYTES => Some(self.first_line.clone()),
             Some(fields) => {
                 fields.clone_into(&mut self.fields);
                 None

@@ -33,8 +33,8 @@ impl MinorLines {
         let Some(kind) = record.minor else { return };
         let key: String = record.body.chars().filter(char::is_ascii_alphabetic).take(KEY_LETTERS).collect();
 
-        self.0.retain(|seen| at.saturating_sub(seen.at) <= RECURRENCE_WINDOW);
-        let earlier_count = match self.0.iter().position(|seen| seen.key == key) {
+        self.0.retain(|known| at.saturating_sub(known.at) <= RECURRENCE_WINDOW);
+        let earlier_count = match self.0.iter().position(|known| known.key == key) {
             Some(index) => self.0.remove(index).count,
             None => 0,
         };
@@ -46,14 +46,14 @@ impl MinorLines {
         self.0.push(MinorLine { key, line: line.to_owned(), masked: OnceLock::new(), kind, count, at });
     }
 
-    /// The current line that is most likely to matter.
+    /// The current line that is most likely to matter: by its kind, and then by how often it occurred.
     pub(super) fn most_relevant(&self, now: Duration) -> Option<ErrorLine> {
-        let age = |seen: &MinorLine| now.saturating_sub(seen.at);
-        let max_age = |seen: &MinorLine| if seen.count >= RECURRING_COUNT { RECURRENCE_WINDOW } else { RECENT_AGE };
-        let current = self.0.iter().filter(|seen| age(seen) <= max_age(seen));
-        let seen = current.max_by_key(|seen| (seen.kind, seen.count))?;
+        let age = |minor: &MinorLine| now.saturating_sub(minor.at);
+        let max_age = |minor: &MinorLine| if minor.count >= RECURRING_COUNT { RECURRENCE_WINDOW } else { RECENT_AGE };
+        let current = self.0.iter().filter(|minor| age(minor) <= max_age(minor));
+        let minor = current.max_by_key(|minor| (minor.kind, minor.count))?;
 
-        let line = seen.masked.get_or_init(|| mask_and_truncate(&seen.line)).clone();
-        Some(ErrorLine { line, count: seen.count, age: age(seen) })
+        let line = minor.masked.get_or_init(|| mask_and_truncate(&minor.line)).clone();
+        Some(ErrorLine { line, count: minor.count, age: age(minor) })
     }
 }

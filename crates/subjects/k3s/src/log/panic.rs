@@ -5,14 +5,14 @@
 //!   the function from the stack, so that a rule can match where the panic happened, whatever it says.
 
 /// How many unindented lines after a panic are examined.
-pub(crate) const STACK_LINES: usize = 32;
+pub(crate) const MAX_STACK_LINES: usize = 32;
 
 /// The packages whose frames only report a panic.
 const REPORTING_PACKAGES: [&str; 5] = ["runtime.", "panic(", "log.", "go.uber.org/zap", "internal/"];
 /// The parts of etcd that decode its files.
 const ETCD_STORAGE_CODE: [&str; 6] = ["/bbolt", "/wal.", "/walpb.", "/snap.", "/pbutil.MustUnmarshal", ".newRaft"];
 /// Panics that a bug or the host can cause in storage code, with intact data.
-const NOT_DAMAGE: [&str; 9] = [
+const PANICS_WITHOUT_DAMAGE: [&str; 9] = [
     "nil pointer",
     "concurrent map",
     "closed",
@@ -28,23 +28,23 @@ pub(crate) fn is_panic(line: &str) -> bool {
     line.starts_with("panic: ") || line.starts_with("fatal error: ")
 }
 
-/// Returns `earlier` without its stack trace, if it is the log record that announced `panic`.
-pub(crate) fn announcing_record(panic: &str, earlier: &str) -> Option<String> {
-    let message = panic.strip_prefix("panic: ")?.split(" [recovered").next()?;
-    if !earlier.starts_with(r#"{"level":"panic""#) || !earlier.contains(&format!(r#""msg":"{message}""#)) {
+/// Returns `earlier_line` without its stack trace, if it is the log record that announced `panic_line`.
+pub(crate) fn announcing_record(panic_line: &str, earlier_line: &str) -> Option<String> {
+    let message = panic_line.strip_prefix("panic: ")?.split(" [recovered").next()?;
+    if !earlier_line.starts_with(r#"{"level":"panic""#) || !earlier_line.contains(&format!(r#""msg":"{message}""#)) {
         return None;
     }
 
-    match earlier.split_once(r#","stacktrace":"#) {
+    match earlier_line.split_once(r#","stacktrace":"#) {
         Some((record, _)) => Some(format!("{record}}}")),
-        None => Some(earlier.to_owned()),
+        None => Some(earlier_line.to_owned()),
     }
 }
 
 /// Appends to `line` the function that panicked, if it decodes etcd's files. `stack` has the lines that follow.
 pub(crate) fn with_storage_function(line: &str, stack: &[String]) -> String {
     match storage_function(stack) {
-        Some(function) if is_panic(line) && !NOT_DAMAGE.iter().any(|text| line.contains(text)) => {
+        Some(function) if is_panic(line) && !PANICS_WITHOUT_DAMAGE.iter().any(|text| line.contains(text)) => {
             format!("{line} [{function}]")
         }
         _ => line.to_owned(),

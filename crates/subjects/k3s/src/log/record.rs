@@ -43,7 +43,7 @@ static NOISE: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Text that marks an error as one of k3s's own work on its Node, whichever add-on it names.
-const ABOUT_NODE: [&str; 3] = [" node ", " node:", " role label"];
+const NODE_ERROR_PHRASES: [&str; 3] = [" node ", " node:", " role label"];
 
 /// Matches exit messages without a log level: containerd's exit, a rejected flag, a chain of errors, and Go's report of
 /// a signal.
@@ -115,14 +115,15 @@ pub(crate) struct LogRecord<'a> {
     pub(crate) severity: Severity,
     pub(crate) minor: Option<MinorKind>,
     /// Whether the line has the header of a logging library.
-    pub(crate) structured: bool,
+    pub(crate) is_structured: bool,
     /// The line without the logging library's header.
     pub(crate) body: &'a str,
     format: LogLineFormat,
 }
 
 impl<'a> LogRecord<'a> {
-    /// Parses one log line. Returns `None` for an empty or indented line, which continues an earlier record.
+    /// Parses one log line and judges its severity, by its level and its wording. Returns `None` for an empty or
+    /// indented line, which continues an earlier record.
     pub(crate) fn parse(line: &'a str) -> Option<Self> {
         if is_continuation(line) {
             return None;
@@ -130,35 +131,36 @@ impl<'a> LogRecord<'a> {
 
         let (format, level, body) = split_header(line).unwrap_or((LogLineFormat::Plain, b'I', line));
         let is_component_info = format == LogLineFormat::Component && matches!(level, b'I' | b'N');
-        let severity = match level {
-            _ if is_fatal(line) => Severity::Fatal,
-            _ if reports_child_exit(line) => Severity::Failure,
-            b'D' | b'T' => Severity::Routine,
-            _ if is_component_info && !FAILURE_WORDS.is_match(without_fields(line, body)) => Severity::Routine,
-            b'E' if STARTUP_ERRORS.iter().any(|phrase| body.contains(phrase)) => Severity::Waiting,
-            b'E' | b'F' | b'P' | b'C' => Severity::Error,
-            _ if format == LogLineFormat::Plain && EXIT_MESSAGE.is_match(line) => Severity::Error,
-            // Treat flag lists and stack traces as routine, because they can contain words such as "error" without
-            // reporting one.
-            _ if body.starts_with("Running ") || format == LogLineFormat::Plain && is_stack_or_usage(line) => {
-                Severity::Routine
+        let severity = if is_fatal(line) {
+            Severity::Fatal
+        } else if reports_child_exit(line) {
+            Severity::Failure
+        } else if is_component_info && !FAILURE_WORDS.is_match(without_fields(line, body)) {
+            Severity::Routine
+        } else {
+            match level {
+                b'D' | b'T' => Severity::Routine,
+                b'E' if STARTUP_ERRORS.iter().any(|phrase| body.contains(phrase)) => Severity::Waiting,
+                b'E' | b'F' | b'P' | b'C' => Severity::Error,
+                _ => severity_from_wording(line, format, body),
             }
-            _ if SLOW_DATASTORE_PREFIXES.iter().any(|start| body.starts_with(start)) => Severity::Waiting,
-            _ if FAILURE_WORDS.is_match(body) => Severity::Failure,
-            _ if format == LogLineFormat::Logrus && body.starts_with("Waiting ") => Severity::Waiting,
-            _ => Severity::Routine,
         };
 
-        let is_about_node = || ABOUT_NODE.iter().any(|text| body.contains(text));
-        let (severity, minor) = match severity {
-            Severity::Routine | Severity::Fatal => (severity, None),
-            _ if is_shutdown_request(line) => (severity, None),
-            _ if DROPPED_LINES.is_match(line) => (Severity::Routine, None),
-            _ if NOISE.is_match(line) && !is_about_node() => (Severity::Routine, Some(MinorKind::Noise)),
-            _ if is_component_info => (Severity::Routine, Some(MinorKind::Info)),
-            _ => (severity, None),
+        // Failures of single pods, and those that a healthy k3s logs too, are demoted to routine.
+        let is_about_node = || NODE_ERROR_PHRASES.iter().any(|text| body.contains(text));
+        let (severity, minor) = if matches!(severity, Severity::Routine | Severity::Fatal) || is_shutdown_request(line)
+        {
+            (severity, None)
+        } else if DROPPED_LINES.is_match(line) {
+            (Severity::Routine, None)
+        } else if NOISE.is_match(line) && !is_about_node() {
+            (Severity::Routine, Some(MinorKind::Noise))
+        } else if is_component_info {
+            (Severity::Routine, Some(MinorKind::Info))
+        } else {
+            (severity, None)
         };
-        Some(Self { severity, minor, structured: format != LogLineFormat::Plain, body, format })
+        Some(Self { severity, minor, is_structured: format != LogLineFormat::Plain, body, format })
     }
 
     /// Whether this is the `Starting k3s VERSION` line, which marks a new invocation of k3s.
@@ -186,7 +188,7 @@ impl<'a> LogRecord<'a> {
     }
 
     /// The key of `config.yaml` that k3s reports as unknown (`stripInvalidFlags` in its `pkg/configfilearg`).
-    pub(crate) fn skipped_key(&self) -> Option<&'a str> {
+    pub(crate) fn unknown_config_key(&self) -> Option<&'a str> {
         let rest = self.strip_logrus_prefix("Unknown flag -")?;
         let (key, _) = rest.trim_start_matches('-').split_once(" found in config.yaml, skipping")?;
 
@@ -196,7 +198,7 @@ impl<'a> LogRecord<'a> {
     }
 
     /// Whether k3s reports that it has started.
-    pub(crate) fn is_up(&self) -> bool {
+    pub(crate) fn reports_k3s_up(&self) -> bool {
         self.is_progress() && self.body.contains(" is up and running")
     }
 
@@ -223,6 +225,26 @@ impl<'a> LogRecord<'a> {
     }
 }
 
+/// Judges a line that is logged below error level, or without a level, by what it says. `body` is `line` without its
+/// header.
+fn severity_from_wording(line: &str, format: LogLineFormat, body: &str) -> Severity {
+    let is_plain = format == LogLineFormat::Plain;
+    if is_plain && EXIT_MESSAGE.is_match(line) {
+        Severity::Error
+    } else if body.starts_with("Running ") || (is_plain && is_stack_or_usage(line)) {
+        // Flag lists and stack traces can contain words such as "error" without reporting one.
+        Severity::Routine
+    } else if SLOW_DATASTORE_PREFIXES.iter().any(|start| body.starts_with(start)) {
+        Severity::Waiting
+    } else if FAILURE_WORDS.is_match(body) {
+        Severity::Failure
+    } else if format == LogLineFormat::Logrus && body.starts_with("Waiting ") {
+        Severity::Waiting
+    } else {
+        Severity::Routine
+    }
+}
+
 /// Removes the SQL statement from kine's `Slow SQL` line, because the statement's arguments can contain a Kubernetes
 /// Secret.
 pub(crate) fn without_sql_query(line: &str) -> &str {
@@ -242,6 +264,7 @@ fn without_fields<'a>(line: &str, body: &'a str) -> &'a str {
     if line.starts_with('{') { body.split('"').next().unwrap_or(body) } else { body }
 }
 
+/// Whether `line` is part of a Go stack trace, of a request trace, or of a command's notes on its flags.
 fn is_stack_or_usage(line: &str) -> bool {
     let is_stack_frame = line.ends_with(')') && !line.contains(": ");
     is_stack_frame || ["goroutine ", "created by ", "Trace[", "Flag --"].iter().any(|start| line.starts_with(start))
@@ -305,5 +328,6 @@ pub(crate) fn readable_message(line: &str) -> String {
     } else {
         body.to_owned()
     };
+    // Unescape twice, because a quoted error may itself quote one.
     body.replace("\\\"", "\"").replace("\\\"", "\"").replace('"', "").trim().to_owned()
 }

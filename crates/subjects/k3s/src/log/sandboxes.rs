@@ -1,7 +1,8 @@
 //! Counts the kubelet's failures to create a pod's sandbox, which leave the Node Ready.
 //!
-//! The kubelet logs [`MESSAGE`] once for each attempt, since v1.21 (`SyncPod` in `kuberuntime_manager.go`). A sandbox
-//! gets neither a container's command nor its environment, so the error cannot quote a Secret.
+//! The kubelet logs [`SANDBOX_FAILURE_MESSAGE`] once for each attempt, since v1.21 (`SyncPod` in
+//! `kuberuntime_manager.go`). A sandbox gets neither a container's command nor its environment, so the error cannot
+//! quote a Secret.
 
 use crate::settings::pods::{PodSettings, is_object_name};
 use regex::{Captures, Regex};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use zeta_bft_untrusted::MAX_LINE;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
-const MESSAGE: &str = "CreatePodSandbox for pod failed";
+const SANDBOX_FAILURE_MESSAGE: &str = "CreatePodSandbox for pod failed";
 /// A success is not logged, so the failures are over after this long without one.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_mins(10);
 /// More than twice the kubelet's default `maxPods`.
@@ -24,8 +25,9 @@ fn fixed_regex(text: &str) -> Regex {
 }
 
 /// What an error says before its cause: gRPC's wrapper, and the sandbox's id.
-static PADDING: LazyLock<Regex> = LazyLock::new(|| fixed_regex("rpc error: code = Unknown desc = | [0-9a-f]{64}"));
-static NAME: LazyLock<Regex> = LazyLock::new(|| fixed_regex("[A-Za-z0-9]+([-.]+[A-Za-z0-9]+)*"));
+static ERROR_BOILERPLATE: LazyLock<Regex> =
+    LazyLock::new(|| fixed_regex("rpc error: code = Unknown desc = | [0-9a-f]{64}"));
+static OBJECT_NAME_PATTERN: LazyLock<Regex> = LazyLock::new(|| fixed_regex("[A-Za-z0-9]+([-.]+[A-Za-z0-9]+)*"));
 
 /// A series of failures with no pause of [`QUIET_PERIOD`]. Times are since boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +68,7 @@ impl SandboxLog {
         failures.pods.retain(|_, last| at.saturating_sub(*last) < QUIET_PERIOD);
 
         match pod {
-            Some(PodName { namespace, name }) if self.settings.watches(&namespace) => {
+            Some(PodName { namespace, name }) if self.settings.watches_namespace(&namespace) => {
                 failures.error = Some(error);
                 failures.pods.insert(format!("{namespace}/{name}"), at);
                 if failures.pods.len() > MAX_PODS {
@@ -84,7 +86,7 @@ impl SandboxLog {
         let failures = self.failures.clone().filter(|failures| now.saturating_sub(failures.last) < QUIET_PERIOD)?;
         let error = failures.error.as_deref().and_then(|error| {
             let unquoted = zeta_bft_untrusted::mask::mask(error).replace(['\\', '"'], "");
-            quote::error_excerpt(&PADDING.replace_all(&unquoted, ""), AlwaysQuote::LastLine, MAX_LINE)
+            quote::error_excerpt(&ERROR_BOILERPLATE.replace_all(&unquoted, ""), AlwaysQuote::LastLine, MAX_LINE)
         });
         Some(SandboxFailures { error, ..failures })
     }
@@ -99,10 +101,11 @@ impl FailedAttempt {
     /// Parses a line that reports a failed sandbox. The message must begin the record, because other records quote a
     /// pod's own text.
     fn parse(line: &str, body: &str) -> Option<Self> {
-        let fields = body.trim_start_matches('"').strip_prefix(MESSAGE)?.strip_prefix('"')?;
+        let fields = body.trim_start_matches('"').strip_prefix(SANDBOX_FAILURE_MESSAGE)?.strip_prefix('"')?;
         Some(if line.starts_with('{') { Self::from_json_line(line) } else { Self::from_text_fields(fields) })
     }
 
+    /// Parses the ` err="..." pod="NAMESPACE/NAME"` fields of a klog text line.
     fn from_text_fields(fields: &str) -> Self {
         let (error, rest) = fields.rsplit_once(" pod=\"").unwrap_or((fields, ""));
         let pod = rest.split_once('"').and_then(|(pod, _)| pod.split_once('/'));
@@ -141,7 +144,7 @@ impl PodName {
             word if word == self.namespace && word != "default" => "NAMESPACE".to_owned(),
             word => word.to_owned(),
         };
-        NAME.replace_all(error, hide).into_owned()
+        OBJECT_NAME_PATTERN.replace_all(error, hide).into_owned()
     }
 }
 

@@ -157,9 +157,9 @@ proptest! {
     #[test]
     fn any_continuations_give_one_short_line(lines in prop::collection::vec(r" (>|> err=<|> a=<|>?\PC*)", 0..12)) {
         let mut log = tally(&Vec::from_iter([OPENING].into_iter().chain(lines.iter().map(String::as_str))));
-        log.flush();
+        log.flush_open_record();
 
-        prop_assert_eq!(log.lines, 1);
+        prop_assert_eq!(log.record_count, 1);
         for error in log.summary(Duration::ZERO).errors {
             prop_assert!(error.line.len() <= FATAL_MAX && !error.line.contains(char::is_control));
         }

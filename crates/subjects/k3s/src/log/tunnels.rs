@@ -45,6 +45,8 @@ impl TunnelLog {
         }
     }
 
+    /// Records a failure of the tunnel to the server that `line` names. A version of k3s that names the URL also logs
+    /// the tunnel's recovery.
     fn add_failure(&mut self, line: &str, at: Duration) {
         let in_url = address_after("wss://", line);
         let Some(server) = in_url.or_else(|| address_after("dial tcp ", line)) else { return };
@@ -59,7 +61,8 @@ impl TunnelLog {
         }
     }
 
-    /// The tunnels whose last failure was within [`QUIET_PERIOD`].
+    /// The tunnels whose last failure was within [`QUIET_PERIOD`]. If k3s would have logged a recovery, a tunnel counts
+    /// as failing until `now`, and otherwise until its last failure.
     pub(super) fn summary(&self, now: Duration) -> Vec<FailingTunnel> {
         let current = self.0.iter().filter(|(_, failures)| now.saturating_sub(failures.last) < QUIET_PERIOD);
         let describe = |(server, failures): (&SocketAddr, &TunnelFailures)| {

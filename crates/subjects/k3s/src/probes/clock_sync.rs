@@ -24,10 +24,10 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Queries the clock status periodically in the background.
 #[derive(Default)]
 pub(crate) struct ClockSyncProber {
-    asked: Option<Timestamp>,
+    last_query_at: Option<Timestamp>,
     /// Holds the running query, if any. Dropping the set aborts the query.
-    asking: JoinSet<Option<bool>>,
-    answer: Option<(Timestamp, bool)>,
+    running_query: JoinSet<Option<bool>>,
+    last_answer: Option<(Timestamp, bool)>,
 }
 
 impl ClockSyncProber {
@@ -35,17 +35,18 @@ impl ClockSyncProber {
     /// Starts a new query in the background if one is due.
     pub(crate) fn poll_synchronised(&mut self) -> Option<bool> {
         let now = clock::now();
-        if let Some(Ok(Some(answer))) = self.asking.try_join_next() {
-            self.answer = Some((now, answer));
+        if let Some(Ok(Some(answer))) = self.running_query.try_join_next() {
+            self.last_answer = Some((now, answer));
         }
 
-        let is_query_due = self.asked.is_none_or(|asked| now.saturating_since(asked) >= QUERY_INTERVAL);
-        if self.asking.is_empty() && is_query_due {
-            self.asked = Some(now);
-            self.asking.spawn(async { tokio::time::timeout(QUERY_TIMEOUT, query_timedated()).await.ok()?.ok()? });
+        let is_query_due = self.last_query_at.is_none_or(|asked| now.saturating_since(asked) >= QUERY_INTERVAL);
+        if self.running_query.is_empty() && is_query_due {
+            self.last_query_at = Some(now);
+            self.running_query
+                .spawn(async { tokio::time::timeout(QUERY_TIMEOUT, query_timedated()).await.ok()?.ok()? });
         }
 
-        let (answered_at, is_synchronised) = self.answer?;
+        let (answered_at, is_synchronised) = self.last_answer?;
         (now.saturating_since(answered_at) <= MAX_AGE).then_some(is_synchronised)
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use zeta_bft_core::protocol::types::Timestamp;
 
 const PORT: u16 = 53;
-const INTERVAL: Duration = Duration::from_secs(15);
+const QUERY_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval after a query that has passed, which keeps an idle agent cheap.
 const QUIET_INTERVAL: Duration = Duration::from_secs(40);
 const RETRIES: usize = 2;
@@ -23,7 +23,7 @@ const RETRIES: usize = 2;
 /// What is known of the cluster's DNS at one sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DnsReading {
-    pub(crate) dns: ClusterDns,
+    pub(crate) query: ClusterDns,
     /// `None` until this agent's first query has ended.
     pub(crate) result: Option<Result<(), DnsFailure>>,
     pub(crate) has_ever_passed: bool,
@@ -41,35 +41,44 @@ impl DnsReading {
 /// an idle agent.
 #[derive(Debug, Default)]
 pub(crate) struct DnsProber {
-    dns: Option<ClusterDns>,
-    running: JoinSet<Result<(), DnsFailure>>,
-    asked_at: Option<Timestamp>,
-    result: Option<Result<(), DnsFailure>>,
+    query: Option<ClusterDns>,
+    running_query: JoinSet<Result<(), DnsFailure>>,
+    last_query_at: Option<Timestamp>,
+    last_result: Option<Result<(), DnsFailure>>,
 }
 
 impl DnsProber {
-    /// Returns the latest result, and starts the next query if it is due. `passed` holds the last query that has passed
-    /// on this node, and is updated when `dns` passes.
-    pub(crate) fn poll(&mut self, now: Timestamp, dns: ClusterDns, passed: &mut Option<ClusterDns>) -> DnsReading {
-        if self.dns.as_ref() != Some(&dns) {
-            *self = Self { dns: Some(dns.clone()), ..Self::default() };
+    /// Returns the latest result of `query`, and sends it again if that is due. `last_successful_query` is set to
+    /// `query` once that passes.
+    pub(crate) fn poll(
+        &mut self,
+        now: Timestamp,
+        query: ClusterDns,
+        last_successful_query: &mut Option<ClusterDns>,
+    ) -> DnsReading {
+        if self.query.as_ref() != Some(&query) {
+            *self = Self { query: Some(query.clone()), ..Self::default() };
         }
 
-        if let Some(Ok(result)) = self.running.try_join_next() {
-            self.result = Some(result);
+        if let Some(Ok(result)) = self.running_query.try_join_next() {
+            self.last_result = Some(result);
         }
-        if self.result == Some(Ok(())) {
-            passed.clone_from(&self.dns);
+        if self.last_result == Some(Ok(())) {
+            last_successful_query.clone_from(&self.query);
         }
 
-        let has_ever_passed = *passed == self.dns;
-        let interval = if self.result == Some(Ok(())) { QUIET_INTERVAL } else { INTERVAL };
-        if self.running.is_empty() && self.asked_at.is_none_or(|at| now >= at + interval) {
-            self.asked_at = Some(now);
+        let has_ever_passed = *last_successful_query == self.query;
+        let interval = if self.last_result == Some(Ok(())) { QUIET_INTERVAL } else { QUERY_INTERVAL };
+        if self.running_query.is_empty() && self.last_query_at.is_none_or(|at| now >= at + interval) {
+            self.last_query_at = Some(now);
             let retries = if has_ever_passed { RETRIES } else { 0 };
-            self.running.spawn(resolve_with_retries(SocketAddr::new(dns.address, PORT), dns.name.clone(), retries));
+            self.running_query.spawn(resolve_with_retries(
+                SocketAddr::new(query.address, PORT),
+                query.name.clone(),
+                retries,
+            ));
         }
-        DnsReading { dns, result: self.result, has_ever_passed }
+        DnsReading { query, result: self.last_result, has_ever_passed }
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_net::http_client::{HttpConnection, read_body};
+use zeta_bft_net::http_client::{HttpConnection, ReceivedBody, read_body};
 
 /// Maximum time a connection is reused, so that a renewed server certificate is noticed.
 pub(crate) const MAX_REUSE_TIME: Duration = Duration::from_mins(10);
@@ -41,9 +41,9 @@ pub(crate) struct Endpoint {
     /// Used to check which user listens on the port. `None` skips that check.
     listeners: Option<ListenerLookup>,
     /// How long a request waits for the shared connection before it opens its own.
-    patience: Duration,
-    held: tokio::sync::Mutex<Option<ReusableConnection>>,
-    leaf: Mutex<Option<Certificate>>,
+    shared_connection_wait: Duration,
+    shared_connection: tokio::sync::Mutex<Option<ReusableConnection>>,
+    server_certificate: Mutex<Option<Certificate>>,
     /// Whether this API server has said that it has no `etcd-readiness` check.
     pub(super) lacks_etcd_readiness: AtomicBool,
 }
@@ -52,18 +52,24 @@ pub(crate) struct Endpoint {
 pub(crate) struct GetRequest<'a> {
     pub(crate) path: &'a str,
     /// Maximum bytes of the body to keep.
-    pub(crate) keep: usize,
+    pub(crate) max_body_bytes: usize,
     /// The time limit. It starts when the request gets a connection, so waiting for one does not count.
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ProbeResponse {
     pub(crate) code: u16,
-    /// The bytes of the body that arrived in time, up to [`GetRequest::keep`].
+    /// The bytes of the body that arrived in time, up to [`GetRequest::max_body_bytes`].
     pub(crate) body: Vec<u8>,
     /// Whether `body` is complete.
-    pub(crate) whole: bool,
+    pub(crate) is_body_complete: bool,
+}
+
+/// A response, and what became of the connection that carried it.
+struct Exchange {
+    response: ProbeResponse,
+    is_connection_reusable: bool,
 }
 
 /// Why a request got no response.
@@ -89,27 +95,31 @@ pub(crate) async fn get_over_stream<T>(stream: T, get: GetRequest<'_>) -> Result
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let GetRequest { path, keep, limit } = get;
-    let end = clock::deadline(limit);
+    let GetRequest { path, max_body_bytes, timeout: limit } = get;
+    let deadline = clock::deadline(limit);
     let request = Request::get(path).header(HOST, "127.0.0.1").body(String::new());
     let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))?;
 
     let mut connection = ReusableConnection::new(stream, None, None).await?;
-    let (response, _) = connection.send(request, keep, end).await.map_err(Probe::from)?;
-    Ok(response)
+    let exchange = connection.send(request, max_body_bytes, deadline).await.map_err(Probe::from)?;
+    Ok(exchange.response)
 }
 
 impl Endpoint {
     /// Creates an endpoint. `listeners` looks up which user listens on the port. It is ignored unless `address` is
     /// loopback, because the kernel does not know other nodes' sockets.
-    pub(crate) fn new(address: SocketAddr, listeners: Option<ListenerLookup>, patience: Duration) -> Self {
+    pub(crate) fn new(
+        address: SocketAddr,
+        listeners: Option<ListenerLookup>,
+        shared_connection_wait: Duration,
+    ) -> Self {
         let listeners = if address.ip().is_loopback() { listeners } else { None };
         Self {
             address,
             listeners,
-            patience,
-            held: tokio::sync::Mutex::default(),
-            leaf: Mutex::default(),
+            shared_connection_wait,
+            shared_connection: tokio::sync::Mutex::default(),
+            server_certificate: Mutex::default(),
             lacks_etcd_readiness: false.into(),
         }
     }
@@ -120,34 +130,39 @@ impl Endpoint {
 
     /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.
     pub(crate) fn server_certificate(&self) -> Option<Certificate> {
-        self.leaf.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.server_certificate.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn set_server_certificate(&self, leaf: Option<Certificate>) {
-        *self.leaf.lock().unwrap_or_else(PoisonError::into_inner) = leaf;
+        *self.server_certificate.lock().unwrap_or_else(PoisonError::into_inner) = leaf;
     }
 
-    /// Sends a GET, over TLS if there is an `identity`. The error is the probe result to report.
+    /// Sends a GET, over TLS if there is an `identity`. It uses the shared connection, or a temporary one if that stays
+    /// busy. The error is the probe result to report.
     pub(crate) async fn get(
         &self,
         identity: Option<&Arc<TlsIdentity>>,
         get: GetRequest<'_>,
     ) -> Result<ProbeResponse, Probe> {
-        let GetRequest { path, keep, limit } = get;
+        let GetRequest { path, max_body_bytes, timeout: limit } = get;
         let invalid = |error| Probe::Unable(format!("cannot request {path:?}: {error}").into());
         let request = || build_request(self.address, identity, path).map_err(invalid);
 
-        let Ok(mut held) = timeout(self.patience, self.held.lock()).await else {
-            let end = clock::deadline(limit);
-            return Ok(self.send_on_new_connection(identity, request()?, keep, end).await?.0);
+        let Ok(mut shared_connection) = timeout(self.shared_connection_wait, self.shared_connection.lock()).await
+        else {
+            let deadline = clock::deadline(limit);
+            let (response, _temporary_connection) =
+                self.send_on_new_connection(identity, request()?, max_body_bytes, deadline).await?;
+            return Ok(response);
         };
 
-        let end = clock::deadline(limit);
-        if let Some(mut connection) = held.take().filter(|connection| connection.is_reusable_for(identity)) {
-            match connection.send(request()?, keep, end).await {
-                Ok((answer, reusable)) => {
-                    *held = reusable.then_some(connection);
-                    return Ok(answer);
+        let deadline = clock::deadline(limit);
+        if let Some(mut connection) = shared_connection.take().filter(|connection| connection.is_reusable_for(identity))
+        {
+            match connection.send(request()?, max_body_bytes, deadline).await {
+                Ok(Exchange { response, is_connection_reusable }) => {
+                    *shared_connection = is_connection_reusable.then_some(connection);
+                    return Ok(response);
                 }
                 // The server closed the idle connection; retry on a new one.
                 Err(RequestFailure::Closed(_)) => {}
@@ -155,20 +170,22 @@ impl Endpoint {
             }
         }
 
-        let (answer, connection) = self.send_on_new_connection(identity, request()?, keep, end).await?;
-        *held = connection;
+        let (answer, connection) = self.send_on_new_connection(identity, request()?, max_body_bytes, deadline).await?;
+        *shared_connection = connection;
         Ok(answer)
     }
 
-    /// Sends the request on a new connection, and returns the connection too if it can be reused.
+    /// Sends the request on a new connection, and returns the connection too if it can be reused. The listener's owner
+    /// is looked up while connecting. It must be k3s if there is no TLS, and it tells a hung k3s from another process
+    /// if connecting times out.
     async fn send_on_new_connection(
         &self,
         identity: Option<&Arc<TlsIdentity>>,
         request: Request<String>,
-        keep: usize,
-        end: Instant,
+        max_body_bytes: usize,
+        deadline: Instant,
     ) -> Result<(ProbeResponse, Option<ReusableConnection>), Probe> {
-        let mut connecting = pin!(timeout_at(end, self.connect(identity)));
+        let mut connecting = pin!(timeout_at(deadline, self.connect(identity)));
         let mut checking = pin!(self.check_owner());
         let mut owner_checked = None;
         let connected = loop {
@@ -184,7 +201,7 @@ impl Endpoint {
                 Some(result) => result,
                 // If looking up the port's owner times out, assume that the owner is not k3s. Another user could be
                 // hiding a listener in a very long socket table.
-                None => timeout_at(end, checking).await.unwrap_or(Err(Probe::Stranger)),
+                None => timeout_at(deadline, checking).await.unwrap_or(Err(Probe::Stranger)),
             }
         };
         let Ok(connected) = connected else {
@@ -196,10 +213,12 @@ impl Endpoint {
         if identity.is_none() {
             owner_checked.await?;
         }
-        let (answer, reusable) = connection.send(request, keep, end).await.map_err(Probe::from)?;
-        Ok((answer, reusable.then_some(connection)))
+        let Exchange { response, is_connection_reusable } =
+            connection.send(request, max_body_bytes, deadline).await.map_err(Probe::from)?;
+        Ok((response, is_connection_reusable.then_some(connection)))
     }
 
+    /// Opens a connection, over TLS if there is an `identity`, and records the certificate that the server presented.
     async fn connect(&self, identity: Option<&Arc<TlsIdentity>>) -> Result<ReusableConnection, Probe> {
         let tcp = TcpStream::connect(self.address).await.map_err(|error| {
             self.set_server_certificate(None);
@@ -211,11 +230,11 @@ impl Endpoint {
                 self.set_server_certificate(Some(leaf.clone()));
                 ReusableConnection::new(tls, Some(Arc::clone(identity)), Some(leaf.not_after)).await
             }
-            Err(TlsRefusal::Stranger(leaf)) => {
+            Err(TlsRefusal::UnverifiedServer(leaf)) => {
                 self.set_server_certificate(leaf);
                 Err(Probe::Stranger)
             }
-            Err(TlsRefusal::Rejected(reason)) => {
+            Err(TlsRefusal::CredentialRejected(reason)) => {
                 self.set_server_certificate(None);
                 Err(Probe::Unable(reason))
             }
@@ -228,7 +247,7 @@ impl Endpoint {
         match listeners.find_owner(self.address).await {
             ListenerOwner::Expected => Ok(()),
             // If there are too many sockets to find the owner, assume that the owner is not k3s.
-            ListenerOwner::Stranger(_) | ListenerOwner::Crowded => Err(Probe::Stranger),
+            ListenerOwner::OtherUser(_) | ListenerOwner::TooManyListeners => Err(Probe::Stranger),
             ListenerOwner::Unknown(reason) => {
                 Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address).into()))
             }
@@ -264,18 +283,22 @@ fn connect_failure(address: SocketAddr, error: &io::Error) -> Probe {
 struct ReusableConnection {
     http: HttpConnection,
     identity: Option<Arc<TlsIdentity>>,
-    until: Timestamp,
-    leaf_ends: Option<u64>,
+    reusable_until: Timestamp,
+    server_certificate_expiry: Option<u64>,
 }
 
 impl ReusableConnection {
-    async fn new<T>(stream: T, identity: Option<Arc<TlsIdentity>>, leaf_ends: Option<u64>) -> Result<Self, Probe>
+    async fn new<T>(
+        stream: T,
+        identity: Option<Arc<TlsIdentity>>,
+        server_certificate_expiry: Option<u64>,
+    ) -> Result<Self, Probe>
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let http = HttpConnection::open(stream, MAX_HEADER_BYTES).await;
         let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}").into()))?;
-        Ok(Self { http, identity, until: clock::now() + MAX_REUSE_TIME, leaf_ends })
+        Ok(Self { http, identity, reusable_until: clock::now() + MAX_REUSE_TIME, server_certificate_expiry })
     }
 
     fn is_reusable_for(&self, identity: Option<&Arc<TlsIdentity>>) -> bool {
@@ -285,43 +308,48 @@ impl ReusableConnection {
             _ => false,
         };
         let is_unexpired =
-            self.leaf_ends.is_none_or(|end| clock::since_unix_epoch().as_secs() <= end) && clock::now() < self.until;
+            self.server_certificate_expiry.is_none_or(|expiry| clock::since_unix_epoch().as_secs() <= expiry)
+                && clock::now() < self.reusable_until;
         has_same_identity && is_unexpired && !self.http.is_closed()
     }
 
-    /// Sends one request. Also returns whether the connection can be reused.
+    /// Sends one request, and reads its response until `deadline`.
     async fn send(
         &mut self,
         request: Request<String>,
-        keep: usize,
-        end: Instant,
-    ) -> Result<(ProbeResponse, bool), RequestFailure> {
-        let asking = async {
-            self.http.ready().await?;
+        max_body_bytes: usize,
+        deadline: Instant,
+    ) -> Result<Exchange, RequestFailure> {
+        let sending = async {
+            self.http.wait_until_ready().await?;
             self.http.send(request).await
         };
-        let response = match timeout_at(end, asking).await {
+        let response = match timeout_at(deadline, sending).await {
             Err(_) => return Err(RequestFailure::TimedOut),
             Ok(Err(error)) if error.is_parse() => return Err(RequestFailure::NotHttp),
-            Ok(Err(error)) => return Err(RequestFailure::Closed(self.find_certificate_rejection(&error, end).await)),
+            Ok(Err(error)) => {
+                return Err(RequestFailure::Closed(self.find_certificate_rejection(&error, deadline).await));
+            }
             Ok(Ok(response)) => response,
         };
 
         let code = response.status().as_u16();
-        let (mut body, ended) = read_body(response.into_body(), keep.max(MAX_DRAIN_BYTES), end).await;
-        let whole = ended && body.len() <= keep;
-        body.truncate(keep);
+        let ReceivedBody { bytes: mut body, is_complete: has_body_ended } =
+            read_body(response.into_body(), max_body_bytes.max(MAX_DRAIN_BYTES), deadline).await;
+        let is_body_complete = has_body_ended && body.len() <= max_body_bytes;
+        body.truncate(max_body_bytes);
         // After status 101 (Switching Protocols) the connection no longer carries HTTP, so it cannot be reused.
-        Ok((ProbeResponse { code, body, whole }, ended && code >= 200))
+        let is_connection_reusable = has_body_ended && code >= 200;
+        Ok(Exchange { response: ProbeResponse { code, body, is_body_complete }, is_connection_reusable })
     }
 
     /// Looks for a TLS alert that rejects our certificate, both in `error` and in the connection task's error.
-    async fn find_certificate_rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<ProbeError> {
+    async fn find_certificate_rejection(&mut self, error: &hyper::Error, deadline: Instant) -> Option<ProbeError> {
         let identity = self.identity.clone()?;
         if let Some(reason) = identity.certificate_rejection(error) {
             return Some(reason);
         }
-        let task_error = timeout_at(end, self.http.closed()).await.ok()??;
+        let task_error = timeout_at(deadline, self.http.wait_until_closed()).await.ok()??;
         identity.certificate_rejection(&task_error)
     }
 }

@@ -51,32 +51,33 @@ pub(crate) struct LinkWatch {
 }
 
 impl LinkWatch {
-    /// Looks for a link that flannel has `created` and that no longer exists. `invalid_file` is a configuration file of
+    /// Looks for a link that `flannel` has created and that no longer exists. `invalid_file` is a configuration file of
     /// k3s that no longer parses, and would prevent its restart.
     pub(crate) fn find_lost_link(
         &mut self,
         now: Timestamp,
-        created: &FlannelSetup,
+        flannel: &FlannelSetup,
         invalid_file: Option<&str>,
     ) -> Option<LostLink> {
-        let Some(name) = created.links.iter().find(|name| is_link_missing(name)) else {
+        let Some(name) = flannel.links.iter().find(|name| is_link_missing(name)) else {
             self.missing_since = None;
             return None;
         };
 
         let invalid_file = invalid_file.map(|file| RestartObstacle::InvalidFile(file.to_owned()));
-        let no_parent = network_obstacle(created.parent.as_deref());
+        let no_parent = network_obstacle(flannel.parent.as_deref());
 
         let lasted = now.saturating_since(*self.missing_since.get_or_insert(now));
         Some(LostLink { name: name.clone(), lasted, obstacle: no_parent.or(invalid_file) })
     }
 }
 
-/// Why k3s could not find its network interface now. `parent` is its `flannel-iface`.
-pub(crate) fn network_obstacle(parent: Option<&str>) -> Option<RestartObstacle> {
-    match parent {
-        Some(parent) if is_link_missing(parent) || is_link_down(parent) => {
-            Some(RestartObstacle::ParentDown(parent.to_owned()))
+/// Why k3s could not find its network interface if it started now. Without a `flannel_interface`, it needs a default
+/// route.
+pub(crate) fn network_obstacle(flannel_interface: Option<&str>) -> Option<RestartObstacle> {
+    match flannel_interface {
+        Some(flannel_interface) if is_link_missing(flannel_interface) || is_link_down(flannel_interface) => {
+            Some(RestartObstacle::ParentDown(flannel_interface.to_owned()))
         }
         Some(_) => None,
         None if HostNetwork::read().is_some_and(|network| network.default_route.is_some()) => None,

@@ -21,9 +21,9 @@ const MAX_TABLE_BYTES: u64 = 16 * 1024 * 1024;
 pub(crate) enum ListenerOwner {
     Expected,
     /// Another user, with this uid.
-    Stranger(u32),
+    OtherUser(u32),
     /// The owner is unknown, because the socket table has too many listeners to search.
-    Crowded,
+    TooManyListeners,
     /// The kernel's socket tables could not be read, or do not list the socket.
     Unknown(String),
 }
@@ -34,51 +34,51 @@ pub(crate) enum ListenerOwner {
 /// for the previous one to finish, even if that read's caller has timed out.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerLookup {
-    uid: u32,
-    net: PathBuf,
-    turn: Arc<Semaphore>,
+    expected_uid: u32,
+    proc_net: PathBuf,
+    read_permit: Arc<Semaphore>,
 }
 
 impl ListenerLookup {
     /// Creates a lookup that expects the user `uid` to own the listeners.
     pub(crate) fn expecting_uid(uid: u32) -> Self {
-        Self { uid, net: "/proc/self/net".into(), turn: Arc::new(Semaphore::new(1)) }
+        Self { expected_uid: uid, proc_net: "/proc/self/net".into(), read_permit: Arc::new(Semaphore::new(1)) }
     }
 
     /// Checks which user owns the socket that listens at this loopback address.
     pub(crate) async fn find_owner(&self, address: SocketAddr) -> ListenerOwner {
-        let turn = Arc::clone(&self.turn).acquire_owned().await.expect("the semaphore is never closed");
-        let net = self.net.clone();
+        let permit = Arc::clone(&self.read_permit).acquire_owned().await.expect("the semaphore is never closed");
+        let proc_net = self.proc_net.clone();
         let reading = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            read_listener_uids(&net, address)
+            let _permit = permit;
+            read_listener_uids(&proc_net, address)
         });
         match reading.await.map_err(io::Error::other).flatten() {
-            Ok(holders) => classify_owner(&holders, self.uid),
-            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => ListenerOwner::Crowded,
-            Err(error) => ListenerOwner::Unknown(format!("{}: {error}", self.net.display())),
+            Ok(uids) => classify_owner(&uids, self.expected_uid),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => ListenerOwner::TooManyListeners,
+            Err(error) => ListenerOwner::Unknown(format!("{}: {error}", self.proc_net.display())),
         }
     }
 }
 
-/// The uids of the sockets that would accept a connection to `address`; empty if nothing listens. `net` holds a network
-/// namespace's tables: `/proc/self/net` or `/proc/PID/net`.
+/// The uids of the sockets that would accept a connection to `address`; empty if nothing listens. `proc_net` holds a
+/// network namespace's tables: `/proc/self/net` or `/proc/PID/net`.
 ///
 /// # Errors
 /// [`io::ErrorKind::FileTooLarge`] if there are too many listeners to search.
-pub fn read_listener_uids(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
+pub fn read_listener_uids(proc_net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
     let table = |name: &str| -> io::Result<Vec<(IpAddr, u32)>> {
-        let file = File::open(net.join(name))?;
+        let file = File::open(proc_net.join(name))?;
         parse_listeners(BufReader::with_capacity(64 * 1024, file), address.port(), MAX_TABLE_BYTES)
     };
-    let mut found = table("tcp")?;
+    let mut listeners = table("tcp")?;
     // Ignore a missing or oversized `tcp6` table. A kernel without IPv6 has none, and for an IPv4 connection the kernel
     // prefers the sockets in `tcp` anyway. If `tcp` has a socket with the exact address, skip `tcp6`, which saves the
     // kernel a second scan of its whole hash table.
-    if found.iter().all(|(local, _)| *local != address.ip()) {
-        found.extend(table("tcp6").unwrap_or_default());
+    if listeners.iter().all(|(local, _)| *local != address.ip()) {
+        listeners.extend(table("tcp6").unwrap_or_default());
     }
-    Ok(accepting_uids(&found, address.ip()))
+    Ok(accepting_uids(&listeners, address.ip()))
 }
 
 fn classify_owner(uids: &[u32], expected_uid: u32) -> ListenerOwner {
@@ -86,31 +86,33 @@ fn classify_owner(uids: &[u32], expected_uid: u32) -> ListenerOwner {
         return ListenerOwner::Unknown("the kernel lists no such socket".to_owned());
     }
     match uids.iter().find(|uid| **uid != expected_uid) {
-        Some(uid) => ListenerOwner::Stranger(*uid),
+        Some(uid) => ListenerOwner::OtherUser(*uid),
         None => ListenerOwner::Expected,
     }
 }
 
 /// The uids of those listeners that would accept a connection to `ip`. The kernel prefers the exact address, then the
 /// IPv4 wildcard, then the IPv6 wildcard.
-fn accepting_uids(found: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
-    let ranks: [&dyn Fn(IpAddr) -> bool; 3] = [
+fn accepting_uids(listeners: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
+    let preferences: [&dyn Fn(IpAddr) -> bool; 3] = [
         &|local| local.to_canonical() == ip.to_canonical(),
         &|local| ip.is_ipv4() && local == IpAddr::V4([0; 4].into()),
         &|local| local == IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     ];
-    let owners = ranks.map(|fits| found.iter().filter(|(local, _)| fits(*local)).map(|(_, uid)| *uid).collect());
+    let owners =
+        preferences.map(|fits| listeners.iter().filter(|(local, _)| fits(*local)).map(|(_, uid)| *uid).collect());
     owners.into_iter().find(|owners: &Vec<u32>| !owners.is_empty()).unwrap_or_default()
 }
 
 /// The address and uid of each listener on `port`. Fails with `FileTooLarge` after `max_bytes`.
 fn parse_listeners(table: impl BufRead, port: u16, max_bytes: u64) -> io::Result<Vec<(IpAddr, u32)>> {
     let mut found = Vec::new();
-    let mut left = max_bytes;
+    let mut bytes_left = max_bytes;
     for line in table.lines().skip(1) {
         let line = line?;
-        left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
+        bytes_left = bytes_left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
         let Some(socket) = socket_table::parse_line(&line) else { continue };
+        // The kernel lists all listening sockets first.
         if socket.state != State::Listen {
             break;
         }
@@ -145,7 +147,7 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let me = rustix::process::getuid().as_raw();
         assert_eq!(ListenerLookup::expecting_uid(me).find_owner(address).await, ListenerOwner::Expected);
-        assert_eq!(ListenerLookup::expecting_uid(me + 1).find_owner(address).await, ListenerOwner::Stranger(me));
+        assert_eq!(ListenerLookup::expecting_uid(me + 1).find_owner(address).await, ListenerOwner::OtherUser(me));
         drop(socket);
         assert!(matches!(ListenerLookup::expecting_uid(me).find_owner(address).await, ListenerOwner::Unknown(_)));
     }
@@ -162,13 +164,13 @@ mod tests {
         // Keep the pipe open for writing, so that reads from it block.
         let endless = std::fs::File::options().read(true).write(true).open(&table).unwrap();
         let me = rustix::process::getuid().as_raw();
-        let listeners = ListenerLookup { net: net.path().to_owned(), ..ListenerLookup::expecting_uid(me) };
+        let listeners = ListenerLookup { proc_net: net.path().to_owned(), ..ListenerLookup::expecting_uid(me) };
         // This listener accepts connections and never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = Endpoint::new(silent.local_addr().unwrap(), Some(listeners.clone()), patient);
         for _ in 0..3 {
             assert_eq!(request::probe_http(Some(&endpoint), "/healthz", short).await, Probe::Stranger);
-            assert_eq!(listeners.turn.available_permits(), 0, "only the first read is running");
+            assert_eq!(listeners.read_permit.available_permits(), 0, "only the first read is running");
         }
         std::fs::remove_file(&table).unwrap();
         std::fs::copy("/proc/self/net/tcp", &table).unwrap();
@@ -195,17 +197,20 @@ mod tests {
         let any6 = IpAddr::from(Ipv6Addr::UNSPECIFIED);
         assert_eq!(
             classify_owner(&accepting_uids(&[(any4, 0), (loopback, 7)], loopback), 0),
-            ListenerOwner::Stranger(7)
+            ListenerOwner::OtherUser(7)
         );
         assert_eq!(classify_owner(&accepting_uids(&[(any4, 7), (loopback, 0)], loopback), 0), ListenerOwner::Expected);
         assert_eq!(classify_owner(&accepting_uids(&[(any6, 7), (any4, 0)], loopback), 0), ListenerOwner::Expected);
         assert_eq!(classify_owner(&accepting_uids(&[(any6, 0)], loopback), 0), ListenerOwner::Expected);
         assert_eq!(
             classify_owner(&accepting_uids(&[(loopback, 0), (loopback, 7)], loopback), 0),
-            ListenerOwner::Stranger(7)
+            ListenerOwner::OtherUser(7)
         );
         let mapped = "127.0.0.1".parse::<std::net::Ipv4Addr>().unwrap().to_ipv6_mapped().into();
-        assert_eq!(classify_owner(&accepting_uids(&[(mapped, 7), (any4, 0)], loopback), 0), ListenerOwner::Stranger(7));
+        assert_eq!(
+            classify_owner(&accepting_uids(&[(mapped, 7), (any4, 0)], loopback), 0),
+            ListenerOwner::OtherUser(7)
+        );
         assert!(matches!(
             classify_owner(&accepting_uids(&[(any4, 0)], Ipv6Addr::LOCALHOST.into()), 0),
             ListenerOwner::Unknown(_)

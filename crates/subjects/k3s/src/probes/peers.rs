@@ -20,10 +20,10 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_host::dates;
 
-pub(crate) const INTERVAL: Duration = Duration::from_mins(1);
+pub(crate) const ROUND_INTERVAL: Duration = Duration::from_mins(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_BODY: usize = 64 * 1024;
-const MAX_UID: usize = 64;
+const MAX_BODY_BYTES: usize = 64 * 1024;
+const MAX_UID_BYTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterIdentity {
@@ -35,8 +35,9 @@ pub(crate) struct ClusterIdentity {
 impl ClusterIdentity {
     /// Asks `server` which cluster it belongs to. The error is the probe result to report.
     async fn fetch(server: &Endpoint, identity: &Arc<TlsIdentity>) -> Result<Self, Probe> {
-        let response =
-            server.get(Some(identity), GetRequest { path: SERVICE_PATH, keep: MAX_BODY, limit: TIMEOUT }).await?;
+        let response = server
+            .get(Some(identity), GetRequest { path: SERVICE_PATH, max_body_bytes: MAX_BODY_BYTES, timeout: TIMEOUT })
+            .await?;
         if response.code == 200
             && let Some(cluster) = Self::parse(&response.body)
         {
@@ -45,11 +46,12 @@ impl ClusterIdentity {
         Err(Probe::Status { code: response.code, said: String::new() })
     }
 
+    /// Reads the UID and creation time of the `kubernetes` Service from a list that holds only that Service.
     fn parse(services: &[u8]) -> Option<Self> {
         let services: Value = serde_json::from_slice(services).ok()?;
         let metadata = &services["items"][0]["metadata"];
         Some(Self {
-            uid: metadata["uid"].as_str().filter(|uid| uid.len() <= MAX_UID)?.to_owned(),
+            uid: metadata["uid"].as_str().filter(|uid| uid.len() <= MAX_UID_BYTES)?.to_owned(),
             founded_ms: dates::parse_unix_ms(metadata["creationTimestamp"].as_str()?)?,
         })
     }
@@ -58,15 +60,19 @@ impl ClusterIdentity {
 /// The cluster that each server belongs to, or the probe result if the server did not name one.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerRound {
-    pub(crate) own: Result<ClusterIdentity, Probe>,
+    pub(crate) own_cluster: Result<ClusterIdentity, Probe>,
     pub(crate) others: Vec<(SocketAddr, Result<ClusterIdentity, Probe>)>,
 }
 
 impl PeerRound {
-    pub(super) async fn query_servers(own: &Endpoint, others: &[Endpoint], identity: &Arc<TlsIdentity>) -> Self {
+    pub(super) async fn query_servers(
+        this_server: &Endpoint,
+        others: &[Endpoint],
+        identity: &Arc<TlsIdentity>,
+    ) -> Self {
         let answers = join_all(others.iter().map(|other| ClusterIdentity::fetch(other, identity)));
-        let (own, answers) = tokio::join!(ClusterIdentity::fetch(own, identity), answers);
-        Self { own, others: others.iter().map(Endpoint::address).zip(answers).collect() }
+        let (own_cluster, answers) = tokio::join!(ClusterIdentity::fetch(this_server, identity), answers);
+        Self { own_cluster, others: others.iter().map(Endpoint::address).zip(answers).collect() }
     }
 
     fn other_clusters(&self) -> impl Iterator<Item = (SocketAddr, &ClusterIdentity)> {
@@ -87,37 +93,37 @@ pub(crate) struct KnownPeers {
 /// Schedules the rounds, and tells from them whether this server has left its cluster.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipWatch {
-    asked_at: Option<Timestamp>,
+    last_round_at: Option<Timestamp>,
     /// The last run of k3s whose own answer was compared.
-    compared: Option<Incarnation>,
+    last_compared_run: Option<Incarnation>,
     pub(crate) split: Option<ClusterSplit>,
 }
 
 impl MembershipWatch {
-    /// Whether to run a round after `sample`: once per [`INTERVAL`], and at every sample while a new run has not been
-    /// compared or a split lasts. There is none while this server is not ready, because it cannot then judge others,
-    /// nor after a probe has timed out, because the sample has no time left.
+    /// Whether to run a round after `sample`: once per [`ROUND_INTERVAL`], and at every sample while a new run has not
+    /// been compared or a split lasts. There is none while this server is not ready, because it cannot then judge
+    /// others, nor after a probe has timed out, because the sample has no time left.
     pub(crate) fn is_round_due(&self, sample: &Sample) -> bool {
         let can_ask =
-            sample.run.is_some() && sample.readyz.answers() && !sample.readyz.fails() && !sample.has_time_out();
-        let is_old = self.asked_at.is_none_or(|at| sample.at.saturating_since(at) >= INTERVAL);
-        can_ask && (is_old || self.compared != sample.run || self.split.is_some())
+            sample.run.is_some() && sample.readyz.answers() && !sample.readyz.fails() && !sample.has_timed_out_probe();
+        let has_interval_passed = self.last_round_at.is_none_or(|at| sample.at.saturating_since(at) >= ROUND_INTERVAL);
+        can_ask && (has_interval_passed || self.last_compared_run != sample.run || self.split.is_some())
     }
 
     /// Records which servers answered in `round`, and decides whether this server has split from its cluster.
     pub(crate) fn record_round(&mut self, sample: &Sample, round: &PeerRound, known: &mut KnownPeers) {
-        self.asked_at = Some(sample.at);
+        self.last_round_at = Some(sample.at);
         let answered = round.others.iter().filter(|(address, answer)| {
             known.answered.contains(address) || answer.as_ref().err().is_none_or(Probe::answers)
         });
         known.answered = answered.map(|(address, _)| *address).collect();
 
-        self.split = match &round.own {
+        self.split = match &round.own_cluster {
             Ok(own) => detect_split(own, round, known),
             Err(Probe::Status { code: 401 | 403, .. }) => split_when_denied(round, known),
             Err(_) => return,
         };
-        self.compared = sample.run;
+        self.last_compared_run = sample.run;
     }
 }
 
@@ -134,20 +140,26 @@ fn split_when_denied(round: &PeerRound, known: &KnownPeers) -> Option<ClusterSpl
 
 /// Compares this server's cluster with those of the others, and returns the split if it has left theirs. Remembers
 /// its UID in `known` once another server shares it.
-fn detect_split(own: &ClusterIdentity, round: &PeerRound, known: &mut KnownPeers) -> Option<ClusterSplit> {
+fn detect_split(own_cluster: &ClusterIdentity, round: &PeerRound, known: &mut KnownPeers) -> Option<ClusterSplit> {
     // A server that is still in the shared cluster has not split off, whatever the dates say. The clock of a server
     // that creates a new cluster may be years behind, which would make the cluster with the data look younger.
-    if known.shared_uid.as_ref() == Some(&own.uid) {
+    if known.shared_uid.as_ref() == Some(&own_cluster.uid) {
         return None;
     }
 
-    let older = round.other_clusters().find(|(_, other)| other.uid != own.uid && other.founded_ms < own.founded_ms);
+    let older = round
+        .other_clusters()
+        .find(|(_, other)| other.uid != own_cluster.uid && other.founded_ms < own_cluster.founded_ms);
     if let Some((other, cluster)) = older {
-        return Some(ClusterSplit::Younger { founded_ms: own.founded_ms, other, other_founded_ms: cluster.founded_ms });
+        return Some(ClusterSplit::Younger {
+            founded_ms: own_cluster.founded_ms,
+            other,
+            other_founded_ms: cluster.founded_ms,
+        });
     }
 
-    if round.other_clusters().any(|(_, other)| other.uid == own.uid) {
-        known.shared_uid = Some(own.uid.clone());
+    if round.other_clusters().any(|(_, other)| other.uid == own_cluster.uid) {
+        known.shared_uid = Some(own_cluster.uid.clone());
         return None;
     }
     known.shared_uid.is_some().then_some(ClusterSplit::Changed)

@@ -39,11 +39,15 @@ pub(crate) struct PodNetworkFacts {
     pub(crate) flannel: Option<FlannelSetup>,
     pub(crate) node: Option<NodeAddresses>,
     pub(crate) host_addresses: Option<BTreeSet<IpAddr>>,
+    /// Whether k3s picks the Node's address from the host by itself.
     pub(crate) takes_any_address: bool,
+    /// The addresses that k3s's options name, such as `node-ip`.
     pub(crate) named_addresses: Option<Vec<IpAddr>>,
 }
 
 impl PodNetworkFacts {
+    /// Takes the facts from the collector's `details` and from the Node. Those of a source that is missing stay as they
+    /// are.
     pub(super) fn update(&mut self, details: &RootDetails, node: Option<NodeAddresses>) {
         if node.is_some() {
             self.node = node;
@@ -75,7 +79,7 @@ pub(crate) struct PodNetworkWatch {
     grace: Duration,
     routes: RouteWatch,
     /// When the fault of each rule began.
-    since: BTreeMap<&'static str, Timestamp>,
+    fault_started_at: BTreeMap<&'static str, Timestamp>,
     /// The Node's addresses that the host has lost, and that the pods do not need.
     pub(crate) lost_spare_addresses: Vec<IpAddr>,
 }
@@ -86,12 +90,13 @@ impl PodNetworkWatch {
             root: "/".into(),
             grace: config.grace,
             routes: RouteWatch::new(config.role == NodeRole::Agent),
-            since: BTreeMap::new(),
+            fault_started_at: BTreeMap::new(),
             lost_spare_addresses: Vec::new(),
         }
     }
 
-    /// Adds the host's faults to `sample`, except those whose rules `table` lacks because the operator ignores them.
+    /// Adds the host's faults to `sample`, except those whose rules `table` lacks because the operator ignores them. It
+    /// checks the Node's addresses, the kernel's settings, flannel's routes and the pods' bridge, and times each fault.
     pub(crate) fn add_host_faults(
         &mut self,
         sample: &mut Sample,
@@ -105,7 +110,7 @@ impl PodNetworkWatch {
         let stored = experience.this_boot.take().filter(|memory| memory.boot == nothing_learnt.boot);
         let mut memory = stored.unwrap_or_else(|| nothing_learnt.clone());
 
-        let lost = addresses::find_lost(facts, run, &mut experience.held_addresses);
+        let lost = addresses::find_lost_addresses(facts, run, &mut experience.held_addresses);
         addresses::drop_errors_about(&lost.spare, sample);
         self.lost_spare_addresses = lost.spare;
         sample.lacks_named_address = addresses::lacks_named_address(facts);
@@ -122,10 +127,10 @@ impl PodNetworkWatch {
         experience.this_boot = (memory != nothing_learnt).then_some(memory);
         faults.retain(|fault| table.row(fault.rule).is_some());
 
-        self.since.retain(|rule, _| faults.iter().any(|fault| fault.rule == *rule));
+        self.fault_started_at.retain(|rule, _| faults.iter().any(|fault| fault.rule == *rule));
         for fault in &mut faults {
             fault.wait = fault.wait.min(self.grace);
-            fault.lasted = sample.at.saturating_since(*self.since.entry(fault.rule).or_insert(sample.at));
+            fault.lasted = sample.at.saturating_since(*self.fault_started_at.entry(fault.rule).or_insert(sample.at));
         }
         sample.host_faults = faults;
     }

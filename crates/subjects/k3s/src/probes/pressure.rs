@@ -11,7 +11,7 @@
 //! their headroom has stayed under [`ResourceUsage::warning_margin`] for [`MIN_SHORTAGE_TIME`]. By default k3s sets no
 //! threshold for them; the threshold is then zero.
 
-use crate::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
+use crate::settings::discovery::eviction::usage::{EvictionResource, ResourceUsage};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -61,16 +61,16 @@ struct ResourceTrend {
     capacity: u64,
     was_low: bool,
     /// When the resource last warranted a warning, because it was low or was forecast to run low.
-    due_at: Option<Timestamp>,
+    warning_last_due_at: Option<Timestamp>,
 }
 
 /// How fast the free amount has shrunk between two readings. `None` if they are too close together.
-fn fill_rate((from, before): (Timestamp, u64), (to, after): (Timestamp, u64)) -> Option<FillRate> {
+fn fill_rate((from, free_before): (Timestamp, u64), (to, free_after): (Timestamp, u64)) -> Option<FillRate> {
     let over = to.saturating_since(from);
     if over < READING_INTERVAL {
         return None;
     }
-    Some(FillRate { per_hour: before.saturating_sub(after).saturating_mul(3600) / over.as_secs(), over })
+    Some(FillRate { per_hour: free_before.saturating_sub(free_after).saturating_mul(3600) / over.as_secs(), over })
 }
 
 impl ResourceTrend {
@@ -81,8 +81,9 @@ impl ResourceTrend {
 
     /// The lowest fill rate, per hour, among the last three intervals of length `period`.
     fn sustained_rate(&self, latest: (Timestamp, u64), period: Duration) -> Option<u64> {
-        let [one, two, three] = [1, 2, 3].map(|periods| self.reading_older_than(latest.0, period * periods));
-        let rates = [fill_rate(three?, two?)?, fill_rate(two?, one?)?, fill_rate(one?, latest)?];
+        let [one_ago, two_ago, three_ago] =
+            [1, 2, 3].map(|periods| self.reading_older_than(latest.0, period * periods));
+        let rates = [fill_rate(three_ago?, two_ago?)?, fill_rate(two_ago?, one_ago?)?, fill_rate(one_ago?, latest)?];
         rates.iter().map(|rate| rate.per_hour).min()
     }
 
@@ -101,10 +102,12 @@ impl ResourceTrend {
             let per_hour = self.sustained_rate(latest, period)?;
             usage.time_until_eviction(per_hour).filter(|left| *left < horizon)
         });
+
+        // A resource that is low must recover by a fifth of the margin more, so that the warning does not flap.
         let margin = usage.warning_margin() + if self.was_low { usage.warning_margin() / 5 } else { 0 };
         let is_low = |free: u64| free.saturating_sub(usage.threshold) < margin;
 
-        let due = if usage.resource.is_disk() {
+        let is_warning_due = if usage.resource.is_disk() {
             self.was_low = is_low(usage.free);
             ends_in.is_some() || ends_later_in.is_some()
         } else {
@@ -116,10 +119,10 @@ impl ResourceTrend {
             self.was_low
         };
 
-        if due {
-            self.due_at = Some(now);
+        if is_warning_due {
+            self.warning_last_due_at = Some(now);
         }
-        let near = self.was_low || self.due_at.is_some_and(|at| now.saturating_since(at) < WARNING_LINGER);
+        let near = self.was_low || self.warning_last_due_at.is_some_and(|at| now.saturating_since(at) < WARNING_LINGER);
 
         // Report how fast the resource is being used up. Normally this is the average over all readings. Use the last
         // three minutes instead if they were more than twice as fast.
@@ -139,7 +142,7 @@ impl ResourceTrend {
 
 /// An agent's recent readings of every resource.
 #[derive(Debug, Default)]
-pub struct ResourceTrends(BTreeMap<(String, DiskResource), ResourceTrend>);
+pub struct ResourceTrends(BTreeMap<(String, EvictionResource), ResourceTrend>);
 
 impl ResourceTrends {
     /// Adds the latest readings, and forgets the resources that are not among them.

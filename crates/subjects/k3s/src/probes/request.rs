@@ -21,10 +21,12 @@ pub(crate) async fn probe_https(
     endpoint: &Endpoint,
     identity: &Result<Arc<TlsIdentity>, String>,
     path: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Probe {
     match identity {
-        Ok(identity) => to_probe(endpoint.get(Some(identity), GetRequest { path, keep: MAX_BODY_BYTES, limit }).await),
+        Ok(identity) => {
+            to_probe(endpoint.get(Some(identity), GetRequest { path, max_body_bytes: MAX_BODY_BYTES, timeout }).await)
+        }
         Err(reason) => Probe::Unable(reason.into()),
     }
 }
@@ -37,11 +39,11 @@ pub(crate) async fn probe_https(
 pub(super) async fn probe_readyz(
     api: &Endpoint,
     identity: &Result<Arc<TlsIdentity>, String>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Probe {
     let was_lacking = api.lacks_etcd_readiness.load(Relaxed);
     let path = if was_lacking { "/readyz" } else { "/readyz?exclude=etcd-readiness&verbose" };
-    let probe = probe_https(api, identity, path, limit).await;
+    let probe = probe_https(api, identity, path, timeout).await;
 
     let is_lacking = matches!(&probe, Probe::Status { said, .. } if was_lacking || said.contains("cannot be excluded"));
     api.lacks_etcd_readiness.store(is_lacking, Relaxed);
@@ -49,19 +51,21 @@ pub(super) async fn probe_readyz(
 }
 
 /// Probes a health endpoint without TLS.
-pub(crate) async fn probe_http(endpoint: Option<&Endpoint>, path: &str, limit: Duration) -> Probe {
+pub(crate) async fn probe_http(endpoint: Option<&Endpoint>, path: &str, timeout: Duration) -> Probe {
     match endpoint {
-        Some(endpoint) => to_probe(endpoint.get(None, GetRequest { path, keep: MAX_BODY_BYTES, limit }).await),
+        Some(endpoint) => {
+            to_probe(endpoint.get(None, GetRequest { path, max_body_bytes: MAX_BODY_BYTES, timeout }).await)
+        }
         None => Probe::Off,
     }
 }
 
 /// Probes a health endpoint on an open stream, without TLS.
-pub async fn probe_over<T>(stream: T, path: &str, limit: Duration) -> Probe
+pub async fn probe_over<T>(stream: T, path: &str, timeout: Duration) -> Probe
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    to_probe(endpoint::get_over_stream(stream, GetRequest { path, keep: MAX_BODY_BYTES, limit }).await)
+    to_probe(endpoint::get_over_stream(stream, GetRequest { path, max_body_bytes: MAX_BODY_BYTES, timeout }).await)
 }
 
 fn to_probe(answer: Result<ProbeResponse, Probe>) -> Probe {
@@ -86,16 +90,16 @@ fn printable_body(body: &[u8]) -> String {
 pub(crate) async fn fetch_node(
     endpoint: &Endpoint,
     identity: &Result<Arc<TlsIdentity>, String>,
-    node: &str,
-    limit: Duration,
+    node_name: &str,
+    timeout: Duration,
 ) -> (Probe, Option<NodeStatus>) {
     let identity = match identity {
         Ok(identity) => identity,
         Err(reason) => return (Probe::Unable(reason.into()), None),
     };
-    let path = format!("/api/v1/nodes/{node}");
-    match endpoint.get(Some(identity), GetRequest { path: &path, keep: MAX_NODE_BYTES, limit }).await {
-        Ok(ProbeResponse { code, body, whole }) => {
+    let path = format!("/api/v1/nodes/{node_name}");
+    match endpoint.get(Some(identity), GetRequest { path: &path, max_body_bytes: MAX_NODE_BYTES, timeout }).await {
+        Ok(ProbeResponse { code, body, is_body_complete: whole }) => {
             let status = if code == 200 && whole { node::parse_status(&body) } else { None };
             (Probe::Status { code, said: String::new() }, status)
         }

@@ -218,7 +218,7 @@ impl Sample {
             Activity::Active => {
                 self.has_failing_component()
                     || self.node_ready == Some(false)
-                    || self.confirmed_outage().is_some()
+                    || self.confirmed_service_outage().is_some()
                     || !self.host_faults.is_empty()
             }
             _ => false,
@@ -233,17 +233,17 @@ impl Sample {
     }
 
     /// The outage of Services, once it has lasted too long for kube-proxy to repair it by itself.
-    pub(crate) fn lasting_outage(&self) -> Option<&ServiceOutage> {
+    pub(crate) fn lasting_service_outage(&self) -> Option<&ServiceOutage> {
         self.service_outage.as_ref().filter(|outage| !outage.is_brief)
     }
 
     /// The lasting outage of Services, if every endpoint answered directly in the latest round of probes.
-    pub(crate) fn confirmed_outage(&self) -> Option<&ServiceOutage> {
-        self.lasting_outage().filter(|outage| outage.is_confirmed)
+    pub(crate) fn confirmed_service_outage(&self) -> Option<&ServiceOutage> {
+        self.lasting_service_outage().filter(|outage| outage.is_confirmed)
     }
 
-    pub(crate) fn host_fault(&self, rule: &str) -> Option<&HostFault> {
-        self.host_faults.iter().find(|fault| fault.rule == rule)
+    pub(crate) fn host_fault(&self, rule_name: &str) -> Option<&HostFault> {
+        self.host_faults.iter().find(|fault| fault.rule == rule_name)
     }
 
     /// The fault of the host that explains why a worker is cut off, if there is one.
@@ -257,7 +257,7 @@ impl Sample {
         self.empty_files.iter().any(|file| OWN_KEYS.iter().any(|key| file.ends_with(key)))
     }
 
-    pub(crate) fn has_time_out(&self) -> bool {
+    pub(crate) fn has_timed_out_probe(&self) -> bool {
         EndpointWord::all_results(self)
             .map(|(_, probe)| probe)
             .chain(&self.api_query)

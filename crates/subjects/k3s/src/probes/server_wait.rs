@@ -16,6 +16,7 @@ struct FailedQueries {
     last: Timestamp,
 }
 
+/// Tracks a worker's current series of failed API queries.
 #[derive(Debug, Default)]
 pub(crate) struct ServerRestartWait(Option<FailedQueries>);
 

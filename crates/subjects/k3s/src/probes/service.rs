@@ -22,7 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The key of the warning that [`ServiceMonitor::blind_spot_warning`] gives.
 pub(crate) const WARNING_KEY: &str = "service";
@@ -38,7 +38,7 @@ pub struct ServiceAddresses {
 impl ServiceAddresses {
     /// The value of `IPAddressAllow=` that the probe needs. systemd's filter sees an endpoint's address in the packets
     /// that leave, and the cluster address in those that return.
-    pub fn allow_list(&self) -> String {
+    pub fn ip_allow_list(&self) -> String {
         let all: BTreeSet<_> = self.endpoints.iter().chain([&self.cluster]).map(SocketAddr::ip).collect();
         all.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ")
     }
@@ -48,25 +48,26 @@ impl ServiceAddresses {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServiceRound {
     /// The Service's cluster address and its answer, if the address is known.
-    pub(crate) answer: Option<(SocketAddr, Probe)>,
+    pub(crate) cluster_answer: Option<(SocketAddr, Probe)>,
     /// Why a failure at that address would prove nothing.
     pub(crate) doubt: Option<ServiceDoubt>,
     pub(crate) has_cilium: bool,
 }
 
+/// Why a failed probe of the Service's cluster address would not prove that Services are broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceDoubt {
     /// The API server does not give the Service's addresses.
-    Lookup(Probe),
+    LookupFailed(Probe),
     /// This endpoint does not answer directly.
-    Silent(SocketAddr, ServiceAddresses),
+    EndpointSilent(SocketAddr, ServiceAddresses),
 }
 
 /// For how long the probe has failed without a doubt, in one run of k3s.
 #[derive(Debug, Default)]
 struct FailedTime {
     run: Option<Incarnation>,
-    sum: Duration,
+    total: Duration,
     /// The time of the last sample, if the probe was failing then.
     failing_at: Option<Timestamp>,
 }
@@ -80,7 +81,7 @@ impl FailedTime {
 
         // The age starts again after a suspend.
         if let (Some(at), Some(age)) = (self.failing_at, sample.age) {
-            self.sum += sample.at.saturating_since(at).min(age);
+            self.total += sample.at.saturating_since(at).min(age);
         }
         self.failing_at = is_failing.then_some(sample.at);
     }
@@ -90,10 +91,10 @@ impl FailedTime {
 #[derive(Debug)]
 pub(crate) struct ServiceMonitor {
     /// How long a failure must last.
-    wait: Duration,
+    min_outage_time: Duration,
     grace: Duration,
-    latest: Option<ServiceRound>,
-    failed: FailedTime,
+    latest_round: Option<ServiceRound>,
+    failed_time: FailedTime,
     /// Since when a failure would not have counted, although k3s was ready.
     blind_since: Option<Timestamp>,
 }
@@ -101,10 +102,10 @@ pub(crate) struct ServiceMonitor {
 impl ServiceMonitor {
     pub(crate) fn new(grace: Duration) -> Self {
         Self {
-            wait: grace.min(SELF_REPAIR_TIME),
+            min_outage_time: grace.min(SELF_REPAIR_TIME),
             grace,
-            latest: None,
-            failed: FailedTime::default(),
+            latest_round: None,
+            failed_time: FailedTime::default(),
             blind_since: None,
         }
     }
@@ -116,33 +117,37 @@ impl ServiceMonitor {
         round: Option<ServiceRound>,
         experience: &mut NodeExperience,
     ) -> Option<ServiceOutage> {
-        let NodeExperience { service: passed, service_outage: outage, .. } = experience;
+        let NodeExperience { service: last_answering_ip, service_outage: outage, .. } = experience;
         let Some(round) = round else { return outage.clone() };
-        let ServiceRound { answer, doubt, has_cilium } = self.latest.insert(round).clone();
+        let ServiceRound { cluster_answer: answer, doubt, has_cilium } = self.latest_round.insert(round).clone();
         if let Some((address, probe)) = &answer
             && probe.answers()
         {
-            *passed = Some(address.ip());
+            *last_answering_ip = Some(address.ip());
             *outage = None;
-            self.failed = FailedTime::default();
+            self.failed_time = FailedTime::default();
         }
 
-        let counts = |(address, _): &(SocketAddr, Probe)| *passed == Some(address.ip()) && doubt.is_none();
-        let answer = answer.filter(counts);
+        // A result counts only if this address has answered before, and nothing else explains a failure.
+        let is_conclusive =
+            |(address, _): &(SocketAddr, Probe)| *last_answering_ip == Some(address.ip()) && doubt.is_none();
+        let answer = answer.filter(is_conclusive);
         let is_ready = matches!(sample.readiness_probe(), Some(Probe::Status { code: 200 | 404, .. }));
-        let is_expected = sample.kube_proxy.answers() || has_cilium || passed.is_some();
-        let is_blind = answer.is_none() && is_ready && is_expected;
+        let should_services_work = sample.kube_proxy.answers() || has_cilium || last_answering_ip.is_some();
+        // Without such a result on a working node, an outage would go unnoticed.
+        let is_blind = answer.is_none() && is_ready && should_services_work;
         self.blind_since = if is_blind { self.blind_since.or(Some(sample.at)) } else { None };
 
         let failure = answer.filter(|(_, answer)| !answer.answers());
-        self.failed.add_sample(sample, failure.is_some());
+        self.failed_time.add_sample(sample, failure.is_some());
 
         if let Some((address, answer)) = failure {
             *outage = Some(ServiceOutage {
                 address,
                 failure: describe_probe(&answer),
                 has_cilium,
-                is_brief: self.failed.sum < self.wait && outage.as_ref().is_none_or(|outage| outage.is_brief),
+                is_brief: self.failed_time.total < self.min_outage_time
+                    && outage.as_ref().is_none_or(|outage| outage.is_brief),
                 is_confirmed: true,
                 since: outage.as_ref().and_then(|outage| outage.since).or(Some(sample.at)),
             });
@@ -154,53 +159,54 @@ impl ServiceMonitor {
 
     /// The latest answer, for `explain`.
     pub(crate) fn describe_latest_answer(&self) -> Option<String> {
-        let (address, answer) = self.latest.as_ref()?.answer.as_ref()?;
+        let (address, answer) = self.latest_round.as_ref()?.cluster_answer.as_ref()?;
         let answer = if answer.answers() { "answers".to_owned() } else { describe_probe(answer) };
         Some(format!("the kubernetes Service at {address} {answer}"))
     }
 
     /// Whether it is too early to say if there is a [warning](Self::blind_spot_warning).
     pub(crate) fn is_undecided(&self, now: Timestamp) -> bool {
-        self.latest.is_none() || self.blind_since.is_some_and(|since| now.saturating_since(since) < self.grace)
+        self.latest_round.is_none() || self.blind_since.is_some_and(|since| now.saturating_since(since) < self.grace)
     }
 
-    /// A warning that says why an outage of Services would go unnoticed. It pages only if the host has `lost` an
-    /// endpoint's address, because otherwise nothing is known to be broken.
+    /// A warning that says why an outage of Services would go unnoticed. It pages only if an endpoint's address is
+    /// among the host's `lost_addresses`, because otherwise nothing is known to be broken.
     pub(crate) fn blind_spot_warning(
         &self,
         now: Timestamp,
         data_dir: &Path,
-        lost: &BTreeSet<IpAddr>,
+        lost_addresses: &BTreeSet<IpAddr>,
     ) -> Option<Warning> {
         if self.blind_since.is_none() || self.is_undecided(now) {
             return None;
         }
 
-        let round = self.latest.as_ref()?;
+        let round = self.latest_round.as_ref()?;
         let allow = |what: &str| {
             let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
-            format!("If {what}, {}.", platform().allow_addresses_advice(by_hand, "tcpAllow"))
+            format!("If {what}, {}.", current_platform().allow_addresses_advice(by_hand, "tcpAllow"))
         };
 
         let (why, next_step) = match &round.doubt {
-            Some(ServiceDoubt::Lookup(answer)) => (
+            Some(ServiceDoubt::LookupFailed(answer)) => (
                 format!("the query for its addresses {}", describe_probe(answer)),
                 format!(
                     "On a server, {}, which updates {}/server/manifests/zeta-bft.yaml unless you have edited it.",
-                    platform().guard_k3s_advice(),
+                    current_platform().guard_k3s_advice(),
                     data_dir.display()
                 ),
             ),
-            Some(ServiceDoubt::Silent(endpoint, _)) if lost.contains(&endpoint.ip()) => {
+            Some(ServiceDoubt::EndpointSilent(endpoint, _)) if lost_addresses.contains(&endpoint.ip()) => {
                 return Some(lost_endpoint_warning(endpoint.ip()));
             }
-            Some(ServiceDoubt::Silent(endpoint, addresses)) => (
-                format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.allow_list()),
+            Some(ServiceDoubt::EndpointSilent(endpoint, addresses)) => (
+                format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.ip_allow_list()),
                 allow("that server works"),
             ),
-            None => {
-                (format!("it has never answered them at {}", round.answer.as_ref()?.0), allow("Services work in pods"))
-            }
+            None => (
+                format!("it has never answered them at {}", round.cluster_answer.as_ref()?.0),
+                allow("Services work in pods"),
+            ),
         };
         let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();
         Some(Warning { key: WARNING_KEY.to_owned(), text, next_step, page: false, ..Warning::default() })

@@ -31,8 +31,8 @@ impl SupervisorProber {
     }
 
     /// Probes `/ping`. The result is [`Probe::Off`] until the probe has passed once.
-    pub(super) async fn ping(&self, identity: &Result<Arc<TlsIdentity>, String>, limit: Duration) -> Probe {
-        let probe = request::probe_https(&self.endpoint, identity, "/ping", limit).await;
+    pub(super) async fn ping(&self, identity: &Result<Arc<TlsIdentity>, String>, timeout: Duration) -> Probe {
+        let probe = request::probe_https(&self.endpoint, identity, "/ping", timeout).await;
         let had_passed = self.has_passed.fetch_or(probe.is_ok(), Ordering::Relaxed);
 
         if had_passed || probe.is_ok() { probe } else { Probe::Off }

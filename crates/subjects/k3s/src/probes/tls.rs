@@ -41,11 +41,11 @@ pub(crate) struct TlsIdentity {
     /// The certificates of the CA file.
     pub(crate) authorities: Vec<Certificate>,
     /// When the CA becomes valid, in seconds of Unix time.
-    pub(crate) ca_start: Option<u64>,
+    pub(crate) ca_not_before: Option<u64>,
     /// Whether the credential is a client certificate.
     has_certificate: bool,
     /// When the client certificate expires, in seconds of Unix time.
-    pub(crate) expires: Option<u64>,
+    pub(crate) certificate_expiry: Option<u64>,
 }
 
 /// Why a TLS connection cannot be used.
@@ -53,9 +53,9 @@ pub(crate) struct TlsIdentity {
 pub(crate) enum TlsRefusal {
     /// The server's identity could not be verified. Contains its certificate if the only problem is that it has
     /// expired.
-    Stranger(Option<Certificate>),
+    UnverifiedServer(Option<Certificate>),
     /// The server rejects our credential.
-    Rejected(ProbeError),
+    CredentialRejected(ProbeError),
 }
 
 impl TlsIdentity {
@@ -67,16 +67,17 @@ impl TlsIdentity {
     ) -> Result<(TlsStream<TcpStream>, Certificate), TlsRefusal> {
         let name = ServerName::IpAddress(address.ip().into());
         let refusal = |error: io::Error| {
-            self.certificate_rejection(&error).map_or(TlsRefusal::Stranger(None), TlsRefusal::Rejected)
+            self.certificate_rejection(&error)
+                .map_or(TlsRefusal::UnverifiedServer(None), TlsRefusal::CredentialRejected)
         };
         let stream = TlsConnector::from(Arc::clone(&self.config)).connect(name, tcp).await.map_err(refusal)?;
 
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let leaf = presented.and_then(|leaf| certificates::parse_der(leaf, &format!("https://{address}")));
         match leaf {
-            None => Err(TlsRefusal::Stranger(None)),
+            None => Err(TlsRefusal::UnverifiedServer(None)),
             Some(leaf) if leaf.not_after < zeta_bft_host::clock::since_unix_epoch().as_secs() => {
-                Err(TlsRefusal::Stranger(Some(leaf)))
+                Err(TlsRefusal::UnverifiedServer(Some(leaf)))
             }
             Some(leaf) => Ok((stream, leaf)),
         }
@@ -145,7 +146,7 @@ impl IdentityLoader {
     /// operator.
     pub(crate) fn refresh(&mut self) -> Result<Arc<TlsIdentity>, String> {
         // Read the files' metadata before their content, so that a file that changes in between is reloaded next time.
-        let stamps: Vec<_> = self.files().into_iter().map(|file| FileStamp::read(file).ok()).collect();
+        let stamps: Vec<_> = self.source_files().into_iter().map(|file| FileStamp::read(file).ok()).collect();
         if self.current.is_err() || stamps != self.stamps {
             self.current = self.load_identity().map(Arc::new);
             self.stamps = stamps;
@@ -153,7 +154,7 @@ impl IdentityLoader {
         self.current.clone()
     }
 
-    fn files(&self) -> Vec<&Path> {
+    fn source_files(&self) -> Vec<&Path> {
         let mut files = vec![self.ca.as_path()];
         match &self.credential {
             ApiCredential::Nobody => {}
@@ -163,6 +164,7 @@ impl IdentityLoader {
         files
     }
 
+    /// Reads the CA and the credential, and builds a TLS client configuration that trusts only that CA.
     fn load_identity(&self) -> Result<TlsIdentity, String> {
         let ca = read_file(&self.ca)?;
         let mut roots = RootCertStore::empty();
@@ -207,7 +209,14 @@ impl IdentityLoader {
         let authorities = certificates::parse_pem(&ca, &self.ca.display().to_string());
         let ca_start = certificates::first_validity_period(&ca).map(|validity| validity.start);
         let has_certificate = matches!(self.credential, ApiCredential::Certificate { .. });
-        Ok(TlsIdentity { config: Arc::new(config), bearer, authorities, ca_start, has_certificate, expires })
+        Ok(TlsIdentity {
+            config: Arc::new(config),
+            bearer,
+            authorities,
+            ca_not_before: ca_start,
+            has_certificate,
+            certificate_expiry: expires,
+        })
     }
 }
 
@@ -258,6 +267,7 @@ impl ServerCertVerifier for PinnedVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        // On loopback, a certificate for `localhost` is accepted too.
         let verify_at = |now| match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
             Err(rustls::Error::InvalidCertificate(
                 error @ (CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
@@ -269,15 +279,16 @@ impl ServerCertVerifier for PinnedVerifier {
             result => result,
         };
 
+        // An expired certificate is verified as of its last valid second. `TlsIdentity::connect` rejects it afterwards.
         match verify_at(now) {
             Err(
                 expired @ rustls::Error::InvalidCertificate(
                     CertificateError::Expired | CertificateError::ExpiredContext { .. },
                 ),
             ) => {
-                let end =
+                let expiry =
                     certificates::parse_der(leaf, "").map(|leaf| Duration::from_secs(leaf.not_after)).ok_or(expired)?;
-                verify_at(UnixTime::since_unix_epoch(end))
+                verify_at(UnixTime::since_unix_epoch(expiry))
             }
             result => result,
         }

@@ -31,7 +31,9 @@ pub struct K3sConfig {
     pub credential: ApiCredential,
     /// The Kubernetes node name.
     pub node: Option<String>,
+    /// Whether to probe the kubelet's health port.
     pub kubelet: bool,
+    /// Whether to probe kube-proxy's health port.
     pub kube_proxy: bool,
     /// Paths whose file systems are checked for free space.
     pub mounts: Option<Vec<PathBuf>>,
@@ -45,6 +47,7 @@ pub struct K3sConfig {
     pub window: Option<MaintenanceWindow>,
     /// This node's time offset for planned restarts, which keeps nodes from restarting together.
     pub turn: RestartTurn,
+    /// The operator's own rules, which precede the built-in ones.
     pub faults: Vec<Rule>,
     /// The names of built-in rules to ignore.
     pub ignored: Vec<String>,

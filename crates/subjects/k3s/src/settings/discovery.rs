@@ -24,6 +24,7 @@ use flags::K3sFlags;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use unit::K3sCommand;
 
 /// Maximum size of a configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
@@ -161,42 +162,46 @@ impl FileSystemRoot<'_> {
 pub fn discover(root: &Path, unit: &str) -> Result<K3sSetup, DiscoveryError> {
     let root = FileSystemRoot(root);
     let service = unit::ServiceDefinition::load(root, unit)?;
-    let (server, arguments) = service.k3s_arguments().ok_or_else(|| DiscoveryError::NotK3s(unit.to_owned()))?;
+    let K3sCommand { is_server, arguments } =
+        service.k3s_command().ok_or_else(|| DiscoveryError::NotK3s(unit.to_owned()))?;
     let flags = K3sFlags::load(root, &arguments, &service.environment)?;
 
     // Ignore server-only flags on a worker, as k3s does, because servers and workers can share a config.yaml.
-    let disabled = |flag| server && flags.is_set(flag);
-    let api_server = server && !disabled("disable-apiserver");
-    let has_kubelet = !disabled("disable-agent");
+    let is_disabled_by = |flag| is_server && flags.is_enabled(flag);
+    let api_server = is_server && !is_disabled_by("disable-apiserver");
+    let has_kubelet = !is_disabled_by("disable-agent");
 
     let first_ip =
         flags.values("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
     let loopback =
         if first_ip.is_some_and(|ip| ip.is_ipv6()) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
 
-    let https = flags.port("https-listen-port")?.unwrap_or(6443);
-    let internal = flags.port("apiserver-port")?.unwrap_or(https.saturating_add(1));
-    let api = match flags.last_value("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
-        _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
-        Some(address) if address.is_loopback() => SocketAddr::new(address, https),
-        // With this `bind-address`, an old k3s does not have its main port on loopback, and a load balancer may. The
-        // API server's internal port is always this node's.
-        Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
-        _ => SocketAddr::new(loopback, https),
+    let https_port = flags.port("https-listen-port")?.unwrap_or(6443);
+    let internal_api_port = flags.port("apiserver-port")?.unwrap_or(https_port.saturating_add(1));
+    let api = if api_server {
+        match flags.last_value("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
+            Some(address) if address.is_loopback() => SocketAddr::new(address, https_port),
+            // With this `bind-address`, an old k3s does not have its main port on loopback, and a load balancer may.
+            // The API server's internal port is always this node's.
+            Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal_api_port),
+            _ => SocketAddr::new(loopback, https_port),
+        }
+    } else {
+        SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444))
     };
 
-    let has_kube_proxy = has_kubelet && !disabled("disable-kube-proxy");
+    let has_kube_proxy = has_kubelet && !is_disabled_by("disable-kube-proxy");
     let kubelet = parse_health_port(&flags, "kubelet-arg", SocketAddr::new(loopback, 10248))?;
     let kube_proxy = parse_health_port(&flags, "kube-proxy-arg", SocketAddr::new(loopback, 10256))?;
     let path = |flag| {
         flags.last_value(flag).map(|path| service.working_directory.join(path).components().collect::<PathBuf>())
     };
     Ok(K3sSetup {
-        server,
+        server: is_server,
         api_server,
         api,
-        internal_port: api_server.then_some(internal),
-        supervisor_port: (api_server && api.port() != https).then_some(https),
+        internal_port: api_server.then_some(internal_api_port),
+        supervisor_port: (api_server && api.port() != https_port).then_some(https_port),
         kubelet: if has_kubelet { kubelet } else { None },
         kube_proxy: if has_kube_proxy { kube_proxy } else { None },
         data_dir: path("data-dir").unwrap_or_else(|| K3sSettings::DATA.into()),
@@ -204,24 +209,24 @@ pub fn discover(root: &Path, unit: &str) -> Result<K3sSetup, DiscoveryError> {
         log_file: path("log"),
         kubelet_arguments: KubeletArguments::parse(flags.values("kubelet-arg")),
         starts_containerd: has_kubelet
-            && !flags.is_set("docker")
+            && !flags.is_enabled("docker")
             && flags.last_value("container-runtime-endpoint").is_none(),
         flannel_interface: flags.last_value("flannel-iface").map(str::to_owned),
-        takes_any_address: !server && address_options(&flags).is_empty(),
-        named_addresses: address_options(&flags).iter().map(|text| text.trim().parse().ok()).collect(),
+        takes_any_address: !is_server && addresses_in_options(&flags).is_empty(),
+        named_addresses: addresses_in_options(&flags).iter().map(|text| text.trim().parse().ok()).collect(),
         etcd: EtcdOptions {
             joins: flags.last_value("server").is_some(),
-            is_disabled: disabled("disable-etcd"),
+            is_disabled: is_disabled_by("disable-etcd"),
             is_external: flags.last_value("datastore-endpoint").is_some(),
             external_hosts: flags.last_value("datastore-endpoint").and_then(datastore_hosts),
             snapshot_dir: path("etcd-snapshot-dir"),
-            uses_s3: flags.is_set("etcd-s3"),
+            uses_s3: flags.is_enabled("etcd-s3"),
         },
     })
 }
 
 /// The host's addresses that k3s's options name: `node-ip`, the kubelet's `node-ip` and `bind-address`.
-fn address_options(flags: &K3sFlags) -> Vec<&str> {
+fn addresses_in_options(flags: &K3sFlags) -> Vec<&str> {
     let for_kubelet =
         flags.values("kubelet-arg").iter().filter_map(|pair| pair.trim_start_matches('-').strip_prefix("node-ip="));
     let lists =
@@ -229,7 +234,8 @@ fn address_options(flags: &K3sFlags) -> Vec<&str> {
     lists.flat_map(|list| list.split(',')).collect()
 }
 
-/// A component's health port; `None` if it is switched off or not on loopback.
+/// The address of a component's health port: `default`, overridden by the `healthz-*` arguments in `flag`, such as
+/// `kubelet-arg`. `None` if it is switched off or not on loopback.
 fn parse_health_port(
     flags: &K3sFlags,
     flag: &'static str,
@@ -292,7 +298,7 @@ fn discover_node_name(root: FileSystemRoot<'_>, flags: &K3sFlags) -> Option<Stri
         Some(name) => name.to_lowercase(),
         None => read("/proc/sys/kernel/hostname")?.to_lowercase(),
     };
-    if flags.is_set("with-node-id") {
+    if flags.is_enabled("with-node-id") {
         name = format!("{name}-{}", read("/etc/rancher/node/id")?);
     }
     super::is_node_name(&name).then_some(name)
@@ -311,8 +317,8 @@ impl K3sSetup {
         let settings = K3sSettings {
             role: if self.api_server { config.role } else { NodeRole::Agent },
             address: config.api.unwrap_or(self.api),
-            kubelet: if config.kubelet { self.in_api_family(self.kubelet, config) } else { None },
-            kube_proxy: if config.kube_proxy { self.in_api_family(self.kube_proxy, config) } else { None },
+            kubelet: if config.kubelet { self.health_port_in_api_family(self.kubelet, config) } else { None },
+            kube_proxy: if config.kube_proxy { self.health_port_in_api_family(self.kube_proxy, config) } else { None },
             node: config.node.clone().or_else(|| self.node_name.clone()),
             ..configured.clone()
         };
@@ -330,31 +336,31 @@ impl K3sSetup {
 
     /// Moves the health port `address` to `::1` if `node.toml` gives an IPv6 `api` address but k3s's own files imply
     /// IPv4. An IPv6 `api` shows that the node's primary address is IPv6.
-    fn in_api_family(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
+    fn health_port_in_api_family(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
         let address = address?;
         let to_ipv6 = config.api.is_some_and(|api| api.is_ipv6()) && self.api.is_ipv4();
         Some(if to_ipv6 { SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()) } else { address })
     }
 
     /// One message, with its fix, for each conflict between `node.toml` and k3s's configuration.
-    pub fn mismatches(&self, config: &K3sConfig) -> Vec<String> {
-        let mut found = Vec::new();
+    pub fn describe_mismatches(&self, config: &K3sConfig) -> Vec<String> {
+        let mut messages = Vec::new();
         // A `k3s server` can run with its API server disabled. For such a node, node.toml may give either role.
         if config.role != self.role() && (self.api_server || !self.server) {
             let role = if self.server { "server" } else { "agent" };
-            found.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));
+            messages.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));
         }
 
         let ports = [Some(self.api.port()), self.internal_port, self.supervisor_port];
         if let Some(api) = config.api.filter(|api| !ports.contains(&Some(api.port()))) {
-            found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
+            messages.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
         }
 
         // Report a different data directory instead of adopting it, because repair steps take their paths only from
         // node.toml.
         if config.data() != self.data_dir {
             let actual = self.data_dir.display();
-            found.push(format!(
+            messages.push(format!(
                 "data_dir is {} but k3s uses {actual}: set data_dir = \"{actual}\"",
                 config.data().display()
             ));
@@ -363,9 +369,9 @@ impl K3sSetup {
         if let (Some(configured), Some(actual)) = (&config.node, &self.node_name)
             && configured != actual
         {
-            found.push(format!("node_name is {configured} but k3s registers as {actual}: remove `node_name`"));
+            messages.push(format!("node_name is {configured} but k3s registers as {actual}: remove `node_name`"));
         }
-        found
+        messages
     }
 }
 

@@ -1,9 +1,9 @@
 //! Checks the k3s-only keys of `[subjects.NAME]` in `node.toml`, and turns them into a [`K3sConfig`].
 
 use super::config::{ALL_NAMESPACES, DEFAULT_FAILED_SAMPLES, DEFAULT_GRACE, K3sConfig};
-use super::pods::{IgnoredWorkload, PodSettings, is_namespace};
+use super::pods::{IgnoredWorkload, PodSettings, is_valid_namespace_name};
 use super::rules::Rule;
-use super::rules::parse::{self, FaultFragment, RoleWord};
+use super::rules::parse::{self, BuiltInName, FaultFragment, RoleWord};
 use super::schedule::{MaintenanceWindow, RestartTurn, SECONDS_PER_DAY};
 use super::{ApiCredential, K3sSettings, NodeRole};
 use serde::Deserialize;
@@ -64,20 +64,25 @@ pub const fn default_unit(role: NodeRole) -> &'static str {
 
 /// The default repair steps for a role. A repair starts at the first step that can fix the fault.
 pub fn default_ladder(role: NodeRole, agent_directory: &Path, datastore: &Path) -> Vec<RungPolicy> {
-    let keys = Action::MoveAside { path: agent_directory.display().to_string() };
+    let move_keys_aside = Action::MoveAside { path: agent_directory.display().to_string() };
     let actions = match role {
         NodeRole::Server => {
-            vec![keys, Action::CopyAside { path: datastore.display().to_string() }, Action::Restart, Action::Page]
+            vec![
+                move_keys_aside,
+                Action::CopyAside { path: datastore.display().to_string() },
+                Action::Restart,
+                Action::Page,
+            ]
         }
         // A worker has no datastore, so its ladder has no step that copies one.
-        NodeRole::Agent => vec![keys, Action::Restart, Action::Page],
+        NodeRole::Agent => vec![move_keys_aside, Action::Restart, Action::Page],
     };
     actions.into_iter().map(|action| RungPolicy { action, consent: Consent::Quorum }).collect()
 }
 
 /// The configured role; the default is server.
 pub fn configured_role(keys: &MergedTable<K3sKeys<'_>>) -> NodeRole {
-    keys.get(|keys| keys.role).map_or(NodeRole::Server, |at| at.value.to_role())
+    keys.get(|keys| keys.role).map_or(NodeRole::Server, |key| key.value.to_role())
 }
 
 /// Builds the k3s configuration. `node` is zeta-bft's name for this node. The caller must have validated `data_dir`,
@@ -95,19 +100,19 @@ pub fn parse_config(
     let config = K3sConfig {
         role,
         data_dir,
-        api: api.as_ref().map(|at| parse_address(at.value, &at.place)).transpose()?,
-        ca: keys.get(|keys| keys.ca).map(|at| parse_absolute_path(at.value, &at.place)).transpose()?,
-        node: node_name.as_ref().map(|at| at.value.clone()),
-        kubelet: keys.get(|keys| keys.kubelet).is_none_or(|at| *at.value),
-        kube_proxy: keys.get(|keys| keys.kube_proxy).is_none_or(|at| *at.value),
+        api: api.as_ref().map(|key| parse_address(key.value, &key.location)).transpose()?,
+        ca: keys.get(|keys| keys.ca).map(|key| parse_absolute_path(key.value, &key.location)).transpose()?,
+        node: node_name.as_ref().map(|key| key.value.clone()),
+        kubelet: keys.get(|keys| keys.kubelet).is_none_or(|key| *key.value),
+        kube_proxy: keys.get(|keys| keys.kube_proxy).is_none_or(|key| *key.value),
         turn: node.map_or_else(RestartTurn::default, |node| RestartTurn::of(node, role)),
         credential: match keys.get(|keys| keys.credential) {
-            Some(at) => parse_credential(at)?,
+            Some(key) => parse_credential(key)?,
             None => ApiCredential::Nobody,
         },
-        mounts: keys.get(|keys| keys.mounts).map(|at| parse_each(at, parse_absolute_path)).transpose()?,
+        mounts: keys.get(|keys| keys.mounts).map(|key| parse_each(key, parse_absolute_path)).transpose()?,
         others: match keys.get(|keys| keys.others) {
-            Some(at) => parse_each(at, parse_address)?,
+            Some(key) => parse_each(key, parse_address)?,
             None => Vec::new(),
         },
         grace: merged::duration_in_range(
@@ -133,31 +138,33 @@ pub fn parse_config(
     };
 
     let settings = config.observer();
+    // A failed check is reported at the key that can have caused it.
     let culprit = match &api {
-        Some(at) if !settings.address.ip().is_loopback() => &at.place,
-        _ => node_name.as_ref().map_or(header, |at| &at.place),
+        Some(key) if !settings.address.ip().is_loopback() => &key.location,
+        _ => node_name.as_ref().map_or(header, |key| &key.location),
     };
     settings.check().map_err(|error| culprit.error(error.to_string()))?;
     Ok(config)
 }
 
+/// Checks the keys that concern pods. `pod_logs` is refused unless a namespace is watched.
 pub fn parse_pod_settings(keys: &MergedTable<K3sKeys<'_>>) -> Result<PodSettings, ConfigError> {
     let namespaces = parse_pod_namespaces(keys)?;
-    let logs = keys.get(|keys| keys.pod_logs).filter(|at| *at.value);
+    let enabled_pod_logs = keys.get(|keys| keys.pod_logs).filter(|key| *key.value);
     if namespaces.is_empty()
-        && let Some(at) = &logs
+        && let Some(key) = &enabled_pod_logs
     {
-        return at.place.refuse("`pod_logs` covers only watched pods: set `pod_namespaces` too");
+        return key.location.refuse("`pod_logs` covers only watched pods: set `pod_namespaces` too");
     }
 
     Ok(PodSettings {
         namespaces,
         ignored: match keys.get(|keys| keys.ignored_workloads) {
-            Some(at) => parse_each(at, parse_ignored_workload)?,
+            Some(key) => parse_each(key, parse_ignored_workload)?,
             None => Vec::new(),
         },
-        quotes_logs: logs.is_some(),
-        warns_of_sandboxes: keys.get(|keys| keys.sandbox_warning).is_none_or(|at| *at.value),
+        quotes_logs: enabled_pod_logs.is_some(),
+        warns_of_sandboxes: keys.get(|keys| keys.sandbox_warning).is_none_or(|key| *key.value),
     })
 }
 
@@ -171,10 +178,12 @@ fn parse_ignored_workload(text: &str, place: &SourceLocation) -> Result<IgnoredW
 
 /// Checks `pod_namespaces`, and returns the namespaces to watch: none, `*` alone, or `kube-system` and those listed.
 fn parse_pod_namespaces(keys: &MergedTable<K3sKeys<'_>>) -> Result<Vec<String>, ConfigError> {
-    let Some(Located { value, place }) = keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty()) else {
+    let Some(Located { value, location: place }) =
+        keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty())
+    else {
         return Ok(Vec::new());
     };
-    if let Some(name) = value.iter().find(|name| !is_namespace(name) && *name != ALL_NAMESPACES) {
+    if let Some(name) = value.iter().find(|name| !is_valid_namespace_name(name) && *name != ALL_NAMESPACES) {
         return place.refuse(format!("invalid namespace `{name}`: use up to 63 of a-z, 0-9 and `-`, or \"*\" for all"));
     }
     if keys.get(|keys| keys.credential).is_none() {
@@ -195,15 +204,16 @@ fn parse_pod_namespaces(keys: &MergedTable<K3sKeys<'_>>) -> Result<Vec<String>, 
 /// than k3s sets one.
 pub fn first_set_key(keys: &MergedTable<K3sKeys<'_>>) -> Option<(&'static str, SourceLocation)> {
     macro_rules! first {
-        ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.place))))* };
+        ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.location))))* };
     }
 
     let ignored = || {
         keys.last_list(|keys| keys.ignored_faults.as_ref())
-            .and_then(|list| Some(list.locate(list.items.first()?).place))
+            .and_then(|list| Some(list.locate(list.items.first()?).location))
     };
     let faults = || {
-        keys.last_list(|keys| keys.faults.as_ref()).and_then(|list| Some(list.locate(&list.items.first()?.name).place))
+        keys.last_list(|keys| keys.faults.as_ref())
+            .and_then(|list| Some(list.locate(&list.items.first()?.name).location))
     };
 
     first!(
@@ -236,16 +246,16 @@ fn parse_rules(list: LocatedList<'_, FaultFragment>) -> Result<Vec<Rule>, Config
 /// Checks that each name in `ignored_faults` is a built-in rule that may be ignored, and returns the names.
 fn parse_ignored_rules(list: LocatedList<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
     let mut built_in = parse::built_in_names();
-    built_in.push((super::rules::CLUSTER_DNS_RULE.to_owned(), true));
+    built_in.push(BuiltInName { name: super::rules::CLUSTER_DNS_RULE.to_owned(), is_ignorable: true });
 
     let checked = |name: &Spanned<String>| {
-        let Located { value, place } = list.locate(name);
+        let Located { value, location: place } = list.locate(name);
         let unknown = format!("no built-in rule is named `{value}`");
-        match built_in.iter().find(|(name, _)| name == value) {
-            Some((_, true)) => Ok(value.clone()),
+        match built_in.iter().find(|rule| rule.name == *value) {
+            Some(rule) if rule.is_ignorable => Ok(value.clone()),
             Some(_) => place.refuse(format!("rule `{value}` cannot be ignored: it prevents a harmful repair")),
-            None => match closest_candidate(value, built_in.iter().map(|(name, _)| name.as_str())) {
-                Some(name) => place.refuse_with(unknown, unknown_word_hint(name, &[name])),
+            None => match closest_candidate(value, built_in.iter().map(|rule| rule.name.as_str())) {
+                Some(name) => place.refuse_with_remark(unknown, unknown_word_hint(name, &[name])),
                 None => place.refuse(unknown),
             },
         }
@@ -254,10 +264,10 @@ fn parse_ignored_rules(list: LocatedList<'_, Spanned<String>>) -> Result<Vec<Str
 }
 
 fn parse_each<T>(
-    at: Located<'_, Vec<String>>,
+    list: Located<'_, Vec<String>>,
     parse: fn(&str, &SourceLocation) -> Result<T, ConfigError>,
 ) -> Result<Vec<T>, ConfigError> {
-    at.value.iter().map(|text| parse(text, &at.place)).collect()
+    list.value.iter().map(|text| parse(text, &list.location)).collect()
 }
 
 fn parse_address(text: &str, place: &SourceLocation) -> Result<SocketAddr, ConfigError> {
@@ -271,14 +281,16 @@ fn parse_absolute_path(path: &str, place: &SourceLocation) -> Result<PathBuf, Co
     place.refuse(format!("`{path}` must be an absolute path"))
 }
 
-fn parse_window(Located { value, place }: Located<'_, String>) -> Result<MaintenanceWindow, ConfigError> {
+fn parse_window(Located { value, location: place }: Located<'_, String>) -> Result<MaintenanceWindow, ConfigError> {
     match MaintenanceWindow::parse(value) {
         Some(window) => Ok(window),
         None => place.refuse(format!("invalid window `{value}`: use two times in UTC, such as \"02:00-05:00\"")),
     }
 }
 
-fn parse_credential(Located { value, place }: Located<'_, CredentialFragment>) -> Result<ApiCredential, ConfigError> {
+fn parse_credential(
+    Located { value, location: place }: Located<'_, CredentialFragment>,
+) -> Result<ApiCredential, ConfigError> {
     let path = |text: &str| parse_absolute_path(text, &place);
     match (&value.token, &value.certificate, &value.key) {
         (Some(file), None, None) => Ok(ApiCredential::Token { file: path(file)? }),

@@ -28,11 +28,11 @@ impl PodSettings {
         !self.namespaces.is_empty()
     }
 
-    pub(crate) fn watches(&self, namespace: &str) -> bool {
+    pub(crate) fn watches_namespace(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|watched| watched == namespace || watched == ALL_NAMESPACES)
     }
 
-    pub(crate) fn ignores(&self, workload: &Workload) -> bool {
+    pub(crate) fn ignores_workload(&self, workload: &Workload) -> bool {
         self.ignores_matching(&workload.namespace, |ignored| {
             ignored.name == workload.name && ignored.has_kind(&workload.kind)
         })
@@ -40,8 +40,8 @@ impl PodSettings {
 
     /// Whether a pod is ignored, judging by its name alone. This is for the kubelet's log, which does not name a pod's
     /// owner.
-    pub(crate) fn ignores_pod(&self, namespace: &str, pod: &str) -> bool {
-        self.ignores_matching(namespace, |workload| workload.could_own_pod(pod))
+    pub(crate) fn ignores_pod(&self, namespace: &str, pod_name: &str) -> bool {
+        self.ignores_matching(namespace, |workload| workload.could_own_pod(pod_name))
     }
 
     /// Whether all of `namespace` is ignored, or an ignored workload in it `matches`.
@@ -67,8 +67,8 @@ impl IgnoredWorkload {
         let is_kind = |kind: &str| is_alphanumeric_word(kind) && kind.starts_with(char::is_uppercase);
 
         match *text.split('/').collect::<Vec<_>>() {
-            [namespace] if is_namespace(namespace) => Some(Self::Namespace(namespace.into())),
-            [namespace, kind, name] if is_namespace(namespace) && is_kind(kind) && is_object_name(name) => {
+            [namespace] if is_valid_namespace_name(namespace) => Some(Self::Namespace(namespace.into())),
+            [namespace, kind, name] if is_valid_namespace_name(namespace) && is_kind(kind) && is_object_name(name) => {
                 Some(Self::Workload(Workload { namespace: namespace.into(), kind: kind.into(), name: name.into() }))
             }
             _ => None,
@@ -102,15 +102,16 @@ impl Workload {
         self.kind.eq_ignore_ascii_case(kind)
     }
 
-    /// Whether this workload gives its pods names like `pod`.
-    fn could_own_pod(&self, pod: &str) -> bool {
+    /// Whether `pod_name` is this workload's name followed by generated suffixes: two for a Deployment or CronJob, and
+    /// one for any other controller.
+    fn could_own_pod(&self, pod_name: &str) -> bool {
         if self.has_kind("Pod") {
-            return pod == self.name;
+            return pod_name == self.name;
         }
 
-        let Some(suffixes) = pod.strip_prefix(&format!("{}-", self.name)) else { return false };
-        let expected = if self.has_kind("Deployment") || self.has_kind("CronJob") { 2 } else { 1 };
-        suffixes.split('-').count() == expected
+        let Some(suffixes) = pod_name.strip_prefix(&format!("{}-", self.name)) else { return false };
+        let expected_suffixes = if self.has_kind("Deployment") || self.has_kind("CronJob") { 2 } else { 1 };
+        suffixes.split('-').count() == expected_suffixes
             && suffixes.chars().all(|c| c == '-' || GENERATED_CHARACTERS.contains(c))
     }
 }
@@ -126,7 +127,7 @@ pub(crate) fn is_cron_suffix(text: &str) -> bool {
     text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-pub(super) fn is_namespace(text: &str) -> bool {
+pub(super) fn is_valid_namespace_name(text: &str) -> bool {
     is_object_name(text) && text.len() <= 63 && !text.contains('.') && !text.ends_with('-')
 }
 

@@ -3,7 +3,7 @@
 use super::config::K3sConfig;
 use super::{K3sSettings, NodeRole};
 use std::path::{Path, PathBuf};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The next step if a server has not renewed a certificate in time.
 pub const RENEW_INSTRUCTIONS: &str = "Run `systemctl start zeta-bft-renew.service zeta-bft-renew.timer`. If the renewal fails, \
@@ -33,25 +33,26 @@ impl CredentialHolder {
         }
     }
 
-    /// Tells the operator how to issue this credential again for the Kubernetes node `node`.
-    pub fn mint_instructions(self, config: &K3sConfig, node: Option<&str>) -> String {
-        let program = platform().credential_program();
+    /// Tells the operator how to issue this credential again for the Kubernetes node `node_name`.
+    pub fn mint_instructions(self, config: &K3sConfig, node_name: Option<&str>) -> String {
+        let program = current_platform().k3s_credential_program();
         let command = match self.mint_flag() {
             Some(flag) => format!("{program} {flag}"),
             None => program.to_owned(),
         };
 
         if config.role == NodeRole::Agent {
-            let node = node.unwrap_or("NODE");
+            let node_name = node_name.unwrap_or("NODE");
             return format!(
-                "On a k3s server, run `{command} --for {node} --out DIR`, and copy the files to this node as it \
+                "On a k3s server, run `{command} --for {node_name} --out DIR`, and copy the files to this node as it \
                  describes. Nothing needs a restart."
             );
         }
 
         let is_default = config.data() == Path::new(K3sSettings::DATA);
-        let tls = if is_default { String::new() } else { format!(" --tls '{}/server/tls'", config.data().display()) };
-        format!("Run `{command}{tls}` to issue a new one. Nothing needs a restart.")
+        let tls_option =
+            if is_default { String::new() } else { format!(" --tls '{}/server/tls'", config.data().display()) };
+        format!("Run `{command}{tls_option}` to issue a new one. Nothing needs a restart.")
     }
 }
 
@@ -65,10 +66,10 @@ pub fn replace_instructions(certificate: &Path) -> String {
 
 /// The next step for a credential that has lost its rights.
 pub(crate) fn grant_instructions() -> String {
-    let grant = platform().grant_rights_advice();
+    let grant = current_platform().grant_k3s_rights_advice();
     format!(
         "If the rights were removed on purpose, remove `credential` from the k3s subject and {}. \
          Otherwise {grant} on a server.",
-        platform().apply_advice()
+        current_platform().apply_config_advice()
     )
 }

@@ -43,6 +43,7 @@ closed_set!(
     }
 );
 
+/// One known fault of k3s: the conditions that recognise it, and the response.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// The rule's name, as `explain` and pages show it.
@@ -78,11 +79,11 @@ impl Rule {
 pub(crate) struct BuiltInKeys {
     detected: Option<DetectedCondition>,
     /// Whether the rule recognises a symptom that has many causes.
-    general: bool,
+    is_general: bool,
     /// Whether a restart does harm or cannot help. Unlike a veto, this does not override another rule.
-    no_restart: bool,
+    rules_out_restart: bool,
     /// The rule's text without its `restart_advice`, if it has that key.
-    cause: Option<String>,
+    text_without_restart_advice: Option<String>,
     /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
     /// ignored too.
     ignored_with: Option<String>,
@@ -114,8 +115,8 @@ pub struct RuleTable {
 
 impl RuleTable {
     /// The operator's rules, followed by the built-in ones that are not named in `ignored`.
-    pub fn new(operators: Vec<Rule>, ignored: &[String]) -> Self {
-        if operators.is_empty() && ignored.is_empty() {
+    pub fn new(operator_rules: Vec<Rule>, ignored: &[String]) -> Self {
+        if operator_rules.is_empty() && ignored.is_empty() {
             return Self::built_in();
         }
         let Self { rules, built_in } = Self::built_in();
@@ -124,13 +125,13 @@ impl RuleTable {
             rule.ignorable && names.any(|name| ignored.contains(name))
         };
         let kept = rules.iter().filter(|rule| !is_ignored(rule)).cloned();
-        Self { rules: Arc::new(operators.into_iter().chain(kept).collect()), built_in }
+        Self { rules: Arc::new(operator_rules.into_iter().chain(kept).collect()), built_in }
     }
 
     /// Frees the memory of the built-in regular expressions that were compiled to diagnose a fault.
-    pub(crate) fn release_patterns(&self) {
+    pub(crate) fn free_compiled_patterns(&self) {
         for pattern in self.rules.iter().flat_map(|rule| &rule.when.fatal).flat_map(LinePattern::patterns) {
-            pattern.release();
+            pattern.free_compiled();
         }
     }
 
@@ -138,33 +139,34 @@ impl RuleTable {
         self.built_in.get(&rule.name)?.detected
     }
 
-    pub(crate) fn suspected_changes(&self, name: &str) -> SuspectedChanges {
-        self.built_in.get(name).map_or(SuspectedChanges::All, |keys| keys.suspects)
+    pub(crate) fn suspected_changes(&self, rule_name: &str) -> SuspectedChanges {
+        self.built_in.get(rule_name).map_or(SuspectedChanges::All, |keys| keys.suspects)
     }
 
-    pub(crate) fn is_built_in(&self, name: &str) -> bool {
-        self.built_in.contains_key(name)
+    pub(crate) fn is_built_in(&self, rule_name: &str) -> bool {
+        self.built_in.contains_key(rule_name)
     }
 
-    /// Whether the rule `name` says that a restart does harm or cannot help.
-    pub(crate) fn rules_out_restart(&self, name: &str) -> bool {
-        self.row(name).is_some_and(|rule| rule.veto) || self.built_in.get(name).is_some_and(|keys| keys.no_restart)
+    /// Whether the rule `rule_name` says that a restart does harm or cannot help.
+    pub(crate) fn rules_out_restart(&self, rule_name: &str) -> bool {
+        self.row(rule_name).is_some_and(|rule| rule.veto)
+            || self.built_in.get(rule_name).is_some_and(|keys| keys.rules_out_restart)
     }
 
     /// The text of `rule` for use as the cause behind another rule's symptom. It leaves out the advice on restarting,
     /// because the other rule decides on the restart.
     pub(crate) fn cause_text<'a>(&'a self, rule: &'a Rule) -> &'a str {
-        self.built_in.get(&rule.name).and_then(|keys| keys.cause.as_deref()).unwrap_or(&rule.says)
+        self.built_in.get(&rule.name).and_then(|keys| keys.text_without_restart_advice.as_deref()).unwrap_or(&rule.says)
     }
 
     /// Whether `rule` is a built-in rule that recognises a symptom with many causes.
-    pub(crate) fn is_general(&self, rule: &Rule) -> bool {
-        self.built_in.get(&rule.name).is_some_and(|keys| keys.general)
+    pub(crate) fn is_general_rule(&self, rule: &Rule) -> bool {
+        self.built_in.get(&rule.name).is_some_and(|keys| keys.is_general)
     }
 
     /// Whether `rule` is a built-in rule that recognises a specific cause in the log.
-    pub(crate) fn is_specific(&self, rule: &Rule) -> bool {
-        rule.when.fatal.is_some() && self.built_in.get(&rule.name).is_some_and(|keys| !keys.general)
+    pub(crate) fn is_specific_rule(&self, rule: &Rule) -> bool {
+        rule.when.fatal.is_some() && self.built_in.get(&rule.name).is_some_and(|keys| !keys.is_general)
     }
 
     /// Finds the first built-in rule that recognises a specific cause in log line `line`. Only the rule's log pattern
@@ -172,7 +174,7 @@ impl RuleTable {
     pub(crate) fn find_specific_rule(&self, line: &str, role: NodeRole) -> Option<&Rule> {
         self.rules
             .iter()
-            .filter(|rule| self.is_specific(rule) && rule.when.role.is_none_or(|wanted| wanted == role))
+            .filter(|rule| self.is_specific_rule(rule) && rule.when.role.is_none_or(|wanted| wanted == role))
             .find(|rule| rule.when.fatal.iter().any(|pattern| pattern.is_match(line)))
     }
 
@@ -197,12 +199,12 @@ impl RuleTable {
 }
 
 /// Whether the rule with this name reports a damaged datastore.
-pub fn is_damage_rule(rule: &str) -> bool {
-    DAMAGE_RULES.contains(&rule)
+pub fn is_datastore_damage_rule(rule_name: &str) -> bool {
+    DAMAGE_RULES.contains(&rule_name)
 }
 
 /// The rule for a damaged datastore that matches a line with which k3s exited.
-pub(crate) fn find_damage_rule(line: &str) -> Option<&'static str> {
+pub(crate) fn find_datastore_damage_rule(line: &str) -> Option<&'static str> {
     let table = RuleTable::built_in();
     DAMAGE_RULES.into_iter().find(|name| {
         let pattern = table.row(name).and_then(|rule| rule.when.fatal.as_ref());

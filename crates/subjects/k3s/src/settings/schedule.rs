@@ -14,26 +14,26 @@ pub(crate) const SECONDS_PER_DAY: u64 = 24 * 3600;
 /// server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestartTurn {
-    name: u32,
-    after_servers: bool,
+    name_hash: u32,
+    is_after_servers: bool,
 }
 
 impl RestartTurn {
     /// The earliest turn: its offset (see [`Self::share`]) is always zero.
-    pub(crate) const FIRST: Self = Self { name: 0, after_servers: false };
+    pub(crate) const FIRST: Self = Self { name_hash: 0, is_after_servers: false };
 
     /// The turn of the node with this name and role.
     pub fn of(node: &str, role: NodeRole) -> Self {
         let [a, b, c, d, ..] = Digest::of(node.as_bytes()).0;
-        Self { name: u32::from_be_bytes([a, b, c, d]), after_servers: role == NodeRole::Agent }
+        Self { name_hash: u32::from_be_bytes([a, b, c, d]), is_after_servers: role == NodeRole::Agent }
     }
 
     /// This node's offset within `span`, in whole seconds, which keeps nodes from restarting together. Servers go
     /// first, in the first half of `span`. Workers follow in the third quarter.
     pub fn share(self, span: Duration) -> Duration {
         let half = span.as_secs() / 2;
-        let (first, turns) = if self.after_servers { (half, half / 2) } else { (0, half) };
-        Duration::from_secs(first + u64::from(self.name).checked_rem(turns).unwrap_or_default())
+        let (earliest, spread) = if self.is_after_servers { (half, half / 2) } else { (0, half) };
+        Duration::from_secs(earliest + u64::from(self.name_hash).checked_rem(spread).unwrap_or_default())
     }
 }
 
@@ -41,7 +41,7 @@ impl RestartTurn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaintenanceWindow {
     /// The start, in seconds after midnight.
-    from: u64,
+    start_second: u64,
     length: Duration,
 }
 
@@ -60,13 +60,13 @@ impl MaintenanceWindow {
         let (from, to) = text.split_once('-')?;
         let from = second_of_day(from)?;
         let to = second_of_day(to)?;
-        (from != to).then_some(Self { from, length: Self::time_between(from, to) })
+        (from != to).then_some(Self { start_second: from, length: Self::time_between(from, to) })
     }
 
     /// Whether the Unix time `unix` is in this node's part of the window. `turn` delays the start of that part, so that
     /// nodes do not all restart at once.
     pub fn contains(self, unix: u64, turn: RestartTurn) -> bool {
-        (turn.share(self.length)..self.length).contains(&Self::time_between(self.from, unix % SECONDS_PER_DAY))
+        (turn.share(self.length)..self.length).contains(&Self::time_between(self.start_second, unix % SECONDS_PER_DAY))
     }
 
     /// The time from `from` to `to`, both in seconds since midnight. If `to` is smaller, it is on the next day.

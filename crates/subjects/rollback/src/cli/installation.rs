@@ -51,17 +51,20 @@ pub(super) struct Installation {
     /// The file that the program resolves to.
     pub executable: PathBuf,
     /// Each path that a restore replaces, in order, with its content.
-    pub parts: Vec<(PathBuf, FileTree)>,
+    pub trees: Vec<(PathBuf, FileTree)>,
     /// The paths among them that are there only for the CLI's interpreter.
-    pub interpreter: Vec<PathBuf>,
-    pub rewrites: RewrittenFiles,
+    pub interpreter_paths: Vec<PathBuf>,
+    pub rewritten_files: RewrittenFiles,
 }
 
 impl Installation {
+    /// Lists the installed CLI's files. Those that it is known to rewrite in each run do not count as changes.
     pub fn scan(target: &RollbackTarget) -> Result<Self, RollbackError> {
         Self::scan_with_rewrites(target, RewrittenFiles::read(&target.store))
     }
 
+    /// Lists the files of the installed CLI, of its hoisted dependencies and of its own interpreter. The files in
+    /// `rewrites` do not count as changes.
     pub fn scan_with_rewrites(target: &RollbackTarget, rewrites: RewrittenFiles) -> Result<Self, RollbackError> {
         let InstallLayout { executable, roots, package } = find_layout(target)?;
         let interpreter = interpreter_roots(target, &executable, &roots);
@@ -72,25 +75,27 @@ impl Installation {
             if let Some(package) = &package
                 && package.dir == root
             {
-                package.add_hoisted(&mut tree)?;
+                package.add_hoisted_dependencies(&mut tree)?;
             }
-            tree.disregard(|name| rewrites.contains(&root.join(name)));
+            tree.mark_rewritten(|name| rewrites.contains(&root.join(name)));
             parts.push((root, tree));
         }
-        Ok(Self { executable, parts, interpreter, rewrites })
+        Ok(Self { executable, trees: parts, interpreter_paths: interpreter, rewritten_files: rewrites })
     }
 
     /// A stamp for each file, which changes whenever that file is written.
     pub fn write_stamps(&self) -> BTreeSet<u64> {
-        self.parts.iter().flat_map(|(_, tree)| tree.write_stamps()).map(|(_, write)| write).collect()
+        self.trees.iter().flat_map(|(_, tree)| tree.write_stamps()).map(|(_, stamp)| stamp).collect()
     }
 
     /// The paths that have been written since an earlier scan had these [`Self::write_stamps`].
-    pub fn written_since(&self, writes: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
+    pub fn written_since(&self, earlier_stamps: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
         let mut written = BTreeSet::new();
-        for (root, tree) in &self.parts {
+        for (root, tree) in &self.trees {
             written.extend(
-                tree.write_stamps().filter(|(_, write)| !writes.contains(write)).map(|(name, _)| root.join(name)),
+                tree.write_stamps()
+                    .filter(|(_, stamp)| !earlier_stamps.contains(stamp))
+                    .map(|(name, _)| root.join(name)),
             );
         }
         written
@@ -98,18 +103,18 @@ impl Installation {
 
     /// A fingerprint that changes whenever a file or link changes, except for the CLI's [`RewrittenFiles`].
     pub fn fingerprint(&self) -> Vec<(PathBuf, String)> {
-        self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
+        self.trees.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
     }
 
     /// A digest of the installation's paths and metadata. Reads no file.
     pub fn metadata_id(&self) -> String {
-        let identities: Vec<_> = self.parts.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
+        let identities: Vec<_> = self.trees.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
         release_id(&identities)
     }
 
     /// A digest of the installation's paths and contents. Reads every file.
     pub fn content_id(&self) -> String {
-        let checksums = self.parts.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
+        let checksums = self.trees.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
         match checksums.collect::<Result<Vec<_>, RollbackError>>() {
             Ok(parts) => release_id(&parts),
             Err(_) => UNREADABLE_ID.to_owned(),
@@ -118,17 +123,18 @@ impl Installation {
 
     /// The version from `package.json`, or from the executable's name.
     pub fn version(&self) -> Option<String> {
-        read_version(&self.parts.first()?.0, &self.executable)
+        read_version(&self.trees.first()?.0, &self.executable)
     }
 }
 
 /// Checks that the persona's user could roll back its CLI installation. This is safe to call as root, because it opens
 /// none of that user's files.
-pub fn check(target: &RollbackTarget) -> Result<(), RollbackError> {
+pub fn check_can_roll_back(target: &RollbackTarget) -> Result<(), RollbackError> {
     find_layout(target).map(drop)
 }
 
-/// Finds the paths that make up the CLI's installation. Fails if the persona may not replace them.
+/// Finds the paths that make up the CLI's installation: the configured `install_paths`, or else its npm package or
+/// executable and its helper programs. Fails if the persona may not replace them.
 fn find_layout(target: &RollbackTarget) -> Result<InstallLayout, RollbackError> {
     let ResolvedPath { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
 
@@ -164,13 +170,15 @@ fn find_layout(target: &RollbackTarget) -> Result<InstallLayout, RollbackError> 
     }
 
     for root in &roots {
-        check_owner(target, root)?;
-        check_scope(target, root)?;
+        check_owned_by_persona(target, root)?;
+        check_affects_only_cli(target, root)?;
     }
 
+    // Add the links to those paths, as far as the persona may replace them.
     for link in links.into_iter().rev() {
         let is_covered = roots.iter().any(|root| link.starts_with(root));
-        if !is_covered && check_owner(target, &link).is_ok() && check_scope(target, &link).is_ok() {
+        if !is_covered && check_owned_by_persona(target, &link).is_ok() && check_affects_only_cli(target, &link).is_ok()
+        {
             roots.push(link);
         }
     }
@@ -181,7 +189,8 @@ fn find_layout(target: &RollbackTarget) -> Result<InstallLayout, RollbackError> 
 /// operator decides what is copied.
 fn interpreter_roots(target: &RollbackTarget, executable: &Path, roots: &[PathBuf]) -> Vec<PathBuf> {
     let mut paths = interpreter::own_paths(target, executable);
-    let may_replace = |path: &PathBuf| check_owner(target, path).is_ok() && check_scope(target, path).is_ok();
+    let may_replace =
+        |path: &PathBuf| check_owned_by_persona(target, path).is_ok() && check_affects_only_cli(target, path).is_ok();
     let has_install_paths = !target.cli.install_paths.is_empty();
     if has_install_paths || !paths.first().is_some_and(may_replace) {
         return Vec::new();
@@ -200,15 +209,17 @@ fn find_home_binary(target: &RollbackTarget, executable: &Path) -> Option<Resolv
 
 /// Finds the CLI's helper programs beside the executable and beside each link to it.
 fn find_companions(executable: &Path, links: &[PathBuf]) -> Vec<ResolvedPath> {
-    let places = || links.iter().map(PathBuf::as_path).chain([executable]);
-    let known = preset::adapters().filter(|adapter| places().any(|place| place.ends_with(adapter.program)));
-    let names = known.flat_map(|adapter| adapter.installation.companions);
-    names.flat_map(|name| places().flat_map(move |place| program::resolve(&place.with_file_name(name)))).collect()
+    let program_paths = || links.iter().map(PathBuf::as_path).chain([executable]);
+    let adapters = preset::adapters().filter(|adapter| program_paths().any(|path| path.ends_with(adapter.program)));
+    let helper_names = adapters.flat_map(|adapter| adapter.installation.companions);
+    helper_names
+        .flat_map(|name| program_paths().flat_map(move |path| program::resolve(&path.with_file_name(name))))
+        .collect()
 }
 
 /// Checks that the persona owns `root` and its parent directory. The parent matters because a restore replaces `root`
 /// by renaming.
-fn check_owner(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
+fn check_owned_by_persona(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
     let parent = root.parent().unwrap_or(root);
     if root.symlink_metadata().at(root)?.uid() != target.uid {
         return Err(RollbackError::NotOwned(root.to_owned()));
@@ -220,11 +231,12 @@ fn check_owner(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError
 }
 
 /// Checks that replacing `root` affects only this persona's CLI.
-pub(super) fn check_scope(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
-    let contains = |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
+pub(super) fn check_affects_only_cli(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
+    let is_inside_root =
+        |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
     let user_dirs = preset::adapters().map(|adapter| adapter.files.user_dir.name);
     let is_settings = user_dirs.chain(SETTINGS_DIRS).any(|name| root.ends_with(name));
-    if is_settings || tree::is_credential(root) || target.protected.iter().any(contains) {
+    if is_settings || tree::is_credential(root) || target.protected_dirs.iter().any(is_inside_root) {
         return Err(RollbackError::TooBroad(root.to_owned()));
     }
 
@@ -236,7 +248,7 @@ pub(super) fn check_scope(target: &RollbackTarget, root: &Path) -> Result<(), Ro
 
 /// Finds another persona whose CLI has a path inside `root`, or around it.
 fn peer_using<'a>(target: &'a RollbackTarget, root: &Path) -> Option<&'a PersonaId> {
-    for (persona, cli) in &target.peers {
+    for (persona, cli) in &target.peer_clis {
         let listed = cli.install_paths.iter().map(|path| program::resolve(path));
         let found = listed.chain([program::find(&cli.program, &target.search_path)]).flatten();
         let mut used = found.flat_map(|path| path.links.into_iter().chain([path.real]));

@@ -16,27 +16,29 @@ const VERSION_MANAGERS: [&str; 2] = ["mise", "volta-shim"];
 /// the same user runs on it.
 pub(super) fn own_paths(target: &RollbackTarget, executable: &Path) -> Vec<PathBuf> {
     let Some(home) = target.home.as_ref().and_then(|home| home.canonicalize().ok()) else { return Vec::new() };
-    let Some(own) = find_interpreter(target, executable) else { return Vec::new() };
+    let Some(interpreter) = find_interpreter(target, executable) else { return Vec::new() };
 
     let is_in_home = |path: &PathBuf| path.starts_with(&home);
     let is_home_root_dir = home.parent().is_none();
-    if is_home_root_dir || !is_in_home(&own.real) {
+    if is_home_root_dir || !is_in_home(&interpreter.real) {
         return Vec::new();
     }
 
-    let peers = target.peers.iter().filter(|(persona, _)| !target.other_users.contains(persona));
+    let peers = target.peer_clis.iter().filter(|(persona, _)| !target.personas_of_other_users.contains(persona));
     let peers = peers.filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
-    let is_shared = peers.filter_map(|cli| find_interpreter(target, &cli.real)).any(|theirs| theirs.real == own.real);
-    if is_shared || VERSION_MANAGERS.iter().any(|name| own.real.ends_with(name)) {
+    let is_shared =
+        peers.filter_map(|cli| find_interpreter(target, &cli.real)).any(|theirs| theirs.real == interpreter.real);
+    if is_shared || VERSION_MANAGERS.iter().any(|name| interpreter.real.ends_with(name)) {
         return Vec::new();
     }
 
-    [own.real].into_iter().chain(own.links.into_iter().rev().filter(is_in_home)).collect()
+    [interpreter.real].into_iter().chain(interpreter.links.into_iter().rev().filter(is_in_home)).collect()
 }
 
+/// Resolves the program that the `#!` line of `script` names.
 fn find_interpreter(target: &RollbackTarget, script: &Path) -> Option<ResolvedPath> {
     let mut start = Vec::new();
-    files::open_plain(script).ok()?.take(LINE_MAX).read_to_end(&mut start).ok()?;
+    files::open_no_follow(script).ok()?.take(LINE_MAX).read_to_end(&mut start).ok()?;
 
     let start = String::from_utf8_lossy(&start);
     let interpreter = script_interpreter(&start)?;

@@ -44,14 +44,14 @@ pub struct CliKeeper {
     /// A scan of the CLI installation that the current tick uses.
     tick_scan: Option<CliScan>,
     /// The installation's metadata in the last scan that finished.
-    pub(crate) scanned: Option<worker::InstallationFingerprint>,
+    pub(crate) last_fingerprint: Option<worker::InstallationFingerprint>,
     is_scan_late: bool,
     /// The files in the last scan that finished.
-    sample: Option<InstallationSample>,
+    last_sample: Option<InstallationSample>,
     /// When those files were first seen. `None` if they have settled under an earlier wrapper.
     pub(super) changed_at: Option<Timestamp>,
     /// When this wrapper was first about to run the CLI.
-    first_run_due: Option<Timestamp>,
+    first_run_due_at: Option<Timestamp>,
     /// Whether the current run is counted as unfinished.
     is_run_counted: bool,
 }
@@ -76,8 +76,8 @@ impl CliKeeper {
 
     /// Whether the last rollback should be undone because the old version fails too. `before_tick(true)` then
     /// reinstalls the update.
-    pub fn wants_update_back(&self) -> bool {
-        !self.needs_approval && self.trial.wants_update_back()
+    pub fn should_undo_rollback(&self) -> bool {
+        !self.needs_approval && self.trial.should_undo_rollback()
     }
 
     /// Records which installation of the CLI the next tick will run. If `may_undo_rollback` is true, a CLI update that
@@ -90,11 +90,11 @@ impl CliKeeper {
 
         match scan {
             Ok(Ok(Some(scan))) => {
-                self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
-                self.scanned = scan.fingerprint.as_ref().ok().cloned();
+                self.trial.record_scan(scan.installed.id.clone(), scan.saved_id.clone(), scan.record.clone());
+                self.last_fingerprint = scan.fingerprint.as_ref().ok().cloned();
                 self.note_sample(scan.sample.clone());
                 self.tick_scan = Some(scan);
-                self.remember_version();
+                self.remember_scanned_release();
             }
             Ok(Ok(None)) => self.trial = CliTrial::default(),
             Ok(Err(_)) => {}
@@ -106,19 +106,21 @@ impl CliKeeper {
 
     /// Stores `sample`, and notes the time if its files differ from those of the last one.
     fn note_sample(&mut self, sample: InstallationSample) {
-        let is_known = match &self.sample {
+        let were_files_seen_before = match &self.last_sample {
             Some(last) => last.has_same_files(&sample),
+            // If a tick has already failed with this installation, an earlier wrapper has seen its files.
             None => self.trial.history().is_failing,
         };
-        if !is_known {
+        if !were_files_seen_before {
             self.changed_at = Some(clock::now());
         }
-        self.sample = Some(sample);
+        self.last_sample = Some(sample);
     }
 
-    /// Whether the scanned installation may still be in progress.
+    /// Whether an installer may still be writing the CLI: the scanned installation is new, and its files have not yet
+    /// settled.
     pub fn is_installing(&self) -> bool {
-        let Some(CliScan { installed, saved, sample, .. }) = &self.tick_scan else { return false };
+        let Some(CliScan { installed, saved_id: saved, sample, .. }) = &self.tick_scan else { return false };
         let is_new = match saved {
             Some(saved) => *saved != installed.id,
             None => sample.is_unfinished,
@@ -129,14 +131,14 @@ impl CliKeeper {
 
     /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. A
     /// wrapper gets this answer only for [`FATAL_PAUSE`], so that the CLI is tried again if it is not rolled back.
-    pub async fn fatal_runs(&mut self) -> Option<u32> {
+    pub async fn count_runs_that_killed_wrapper(&mut self) -> Option<u32> {
         let now = clock::now();
-        let pause_end = *self.first_run_due.get_or_insert(now) + FATAL_PAUSE;
+        let pause_end = *self.first_run_due_at.get_or_insert(now) + FATAL_PAUSE;
         if now > pause_end || !self.is_on_trial() {
             return None;
         }
 
-        let installed = self.trial.installed.clone();
+        let installed = self.trial.installed_id.clone();
         let runs = self.run_in_store(move |store| Ok(unfinished::count(store, &installed))).await?;
         if runs < FATAL_RUNS {
             return None;
@@ -150,7 +152,7 @@ impl CliKeeper {
     /// Counts the coming run as unfinished until [`Self::end_run`], if the CLI is on trial.
     pub async fn begin_run(&mut self) {
         if self.is_on_trial() {
-            let installed = self.trial.installed.clone();
+            let installed = self.trial.installed_id.clone();
             self.is_run_counted =
                 self.run_in_store(move |store| unfinished::increment(store, installed)).await.is_some();
         }
@@ -163,31 +165,32 @@ impl CliKeeper {
         }
     }
 
-    /// Learns from a run of the scanned CLI. `is_prompt` says whether its first event came promptly, if that is known.
-    pub async fn record_run(&mut self, is_prompt: Option<bool>) {
+    /// Records whether a run of the scanned CLI printed its first event promptly, if that is known. Also learns which
+    /// of its own files the CLI rewrote in that run.
+    pub async fn record_run(&mut self, started_promptly: Option<bool>) {
         let Some(scan) = &self.tick_scan else { return };
         if let Some(release) = self.trial.record.release_mut(&scan.installed.id)
-            && let Some(is_prompt) = is_prompt
+            && let Some(started_promptly) = started_promptly
         {
-            release.record_start(is_prompt);
+            release.record_start(started_promptly);
         }
         let _ = tokio::time::timeout(SCAN_TIMEOUT, self.spawn_job(CopyWorker::learn_rewrites)).await;
     }
 
     /// Whether the CLI is on trial, and the saved version's last ticks gave their first event promptly.
     pub fn must_start_promptly(&self) -> bool {
-        let saved = self.trial.saved.as_ref().and_then(|id| self.trial.record.release(id));
+        let saved = self.trial.saved_id.as_ref().and_then(|id| self.trial.record.release(id));
         self.is_on_trial() && saved.is_some_and(CliRelease::starts_promptly)
     }
 
     /// Whether each run of the scanned CLI writes its program's file.
-    pub fn rewrites_program(&self) -> bool {
+    pub fn cli_rewrites_own_program(&self) -> bool {
         self.tick_scan.as_ref().is_some_and(|scan| scan.rewrites_program)
     }
 
     /// Whether npm was installing the CLI when it was scanned.
     pub fn was_installer_running(&self) -> bool {
-        self.tick_scan.as_ref().is_some_and(|scan| scan.sample.has_installer)
+        self.tick_scan.as_ref().is_some_and(|scan| scan.sample.is_installer_running)
     }
 
     /// Runs a short file operation in the directory of the saved copy. A failure is only logged.
@@ -208,7 +211,7 @@ impl CliKeeper {
     }
 
     /// Records the result and output of asking the CLI for its version.
-    pub fn set_version(&mut self, probe: VersionProbeResult, output: &str) {
+    pub fn record_version_probe(&mut self, probe: VersionProbeResult, output: &str) {
         let Some(CliScan { installed, .. }) = &mut self.tick_scan else { return };
         installed.starts = probe != VersionProbeResult::Fails;
         if probe == VersionProbeResult::Starts
@@ -216,15 +219,15 @@ impl CliKeeper {
         {
             installed.version = Some(version);
         }
-        self.remember_version();
+        self.remember_scanned_release();
     }
 
     /// Adds the scanned release to the record, unless it is already there.
-    fn remember_version(&mut self) {
+    fn remember_scanned_release(&mut self) {
         if self.needs_version_probe()
             && let Some(scan) = &self.tick_scan
         {
-            self.trial.record.remember_release(scan.installed.clone(), scan.saved.as_deref());
+            self.trial.record.remember_release(scan.installed.clone(), scan.saved_id.as_deref());
         }
     }
 
@@ -237,16 +240,17 @@ impl CliKeeper {
         self.is_scan_late
     }
 
-    /// Whether the files of a CLI that has a saved copy changed during the tick.
+    /// Whether the files of a CLI that has a saved copy changed during the tick. If they cannot be sampled in time,
+    /// they count as changed.
     pub async fn has_changed_since_scan(&self) -> bool {
         let Some(before) = &self.tick_scan else { return false };
-        if before.saved.is_none() {
+        if before.saved_id.is_none() {
             return false;
         }
 
-        let now = tokio::time::timeout(SCAN_TIMEOUT, self.spawn_job(|worker| worker.sample())).await;
-        match now {
-            Ok(Ok(now)) => !now.has_same_files(&before.sample),
+        let sampled = tokio::time::timeout(SCAN_TIMEOUT, self.spawn_job(|worker| worker.sample())).await;
+        match sampled {
+            Ok(Ok(current)) => !current.has_same_files(&before.sample),
             _ => true,
         }
     }
@@ -259,14 +263,14 @@ impl CliKeeper {
         self.tick_scan.is_some().then(|| self.trial.history())
     }
 
-    /// Stores the history after a tick. If `save` is true, starts saving the CLI as the copy to roll back to.
-    pub fn store_history(&mut self, history: Option<CliHistory>, save: bool) {
+    /// Stores the history after a tick. With `should_save_copy`, starts saving the CLI as the copy to roll back to.
+    pub fn store_history(&mut self, history: Option<CliHistory>, should_save_copy: bool) {
         let Some(scan) = self.tick_scan.take() else { return };
         let Some(history) = history else { return };
 
         self.trial.set_history(history);
         let record = self.trial.record.clone();
-        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, save)));
+        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, should_save_copy)));
     }
 
     /// Retries or verifies the copy between ticks. Call this only if the scanned installation's last tick succeeded.
@@ -278,7 +282,8 @@ impl CliKeeper {
         }
 
         let record = self.trial.record.clone();
-        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, true)));
+        let should_save_copy = true;
+        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, should_save_copy)));
     }
 
     /// What `status` shows about the CLI's trial or rollback.

@@ -29,6 +29,7 @@ impl NpmPackage {
     pub fn containing(file: &Path) -> Option<Self> {
         let modules = file.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last()?;
         let below = file.strip_prefix(modules).ok()?;
+        // A scoped package, `@scope/name`, is two directories deep.
         let depth = if below.as_os_str().as_encoded_bytes().starts_with(b"@") { 2 } else { 1 };
         let dir = modules.join(below.iter().take(depth).collect::<PathBuf>());
         if !dir.join("package.json").is_file() {
@@ -39,12 +40,13 @@ impl NpmPackage {
 
     /// Adds the package's hoisted dependencies (those installed beside it) to `tree`, in a private `node_modules`
     /// inside the package.
-    pub fn add_hoisted(&self, tree: &mut FileTree) -> Result<(), RollbackError> {
+    pub fn add_hoisted_dependencies(&self, tree: &mut FileTree) -> Result<(), RollbackError> {
         for name in self.hoisted_dependencies()? {
             let private = Path::new(PRIVATE_MODULES).join(&name);
             tree.add(&self.modules.join(&name), &Path::new(NODE_MODULES).join(&private))?;
-            let up = if name.contains('/') { ".." } else { "" };
-            tree.add_link_if_absent(&Path::new(NODE_MODULES).join(&name), Path::new(up).join(private));
+            // Link the dependency into the package's `node_modules`. The link of `@scope/name` is one level deeper.
+            let to_modules = if name.contains('/') { ".." } else { "" };
+            tree.add_link_if_absent(&Path::new(NODE_MODULES).join(&name), Path::new(to_modules).join(private));
         }
         Ok(())
     }
@@ -87,7 +89,7 @@ pub(super) fn read_package_json(package: &Path) -> Result<Option<serde_json::Val
         return Ok(None);
     }
     let mut text = String::new();
-    zeta_bft_host::files::open_plain(&path)
+    zeta_bft_host::files::open_no_follow(&path)
         .and_then(|file| file.take(PACKAGE_JSON_MAX).read_to_string(&mut text))
         .at(&path)?;
     serde_json::from_str(text.trim_start_matches('\u{feff}')).at(&path)

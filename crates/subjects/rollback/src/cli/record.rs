@@ -79,19 +79,21 @@ impl ReleaseRecord {
         file.write(&record).at(file.path())
     }
 
-    /// The id of an installation that differs from the saved copy.
-    pub fn update_id(&self, update: &Installation) -> String {
+    /// Computes the id of `update`, an installation of the CLI that differs from the saved copy. It is a digest of the
+    /// metadata, or of the contents while this record still has the ids of zeta-bft 0.4.0.
+    pub fn id_for_cli_update(&self, update: &Installation) -> String {
         if self.has_metadata_ids { update.metadata_id() } else { update.content_id() }
     }
 
     /// Whether two installation ids belong to the same release. Reinstalling a release gives it another id.
     pub fn is_same_release(&self, one: &str, other: &str) -> bool {
+        // The version counts only if the release is able to start.
         let version = |id| self.release(id).filter(|release| release.starts)?.version.as_ref();
         one == other || (version(one).is_some() && version(one) == version(other))
     }
 
     /// Gives the update that was rolled back a new id.
-    pub fn rename_replaced(&mut self, id: String) {
+    pub fn set_rolled_back_update_id(&mut self, id: String) {
         let Some(rollback) = &mut self.rollback else { return };
         if let Some(release) = self.releases.iter_mut().find(|release| release.id == rollback.replaced) {
             release.id.clone_from(&id);
@@ -118,7 +120,8 @@ impl ReleaseRecord {
         self.releases.push(release);
     }
 
-    /// Distinct display names for two installations.
+    /// Distinct display names for the installations with the ids `new` and `old`, in that order. A name is the version,
+    /// if that is known.
     pub fn display_names(&self, new: &str, old: &str) -> (String, String) {
         let version = |id| self.release(id).and_then(|release| release.version.clone());
         let build = |id: &str| format!("build {}", id.get(..8).unwrap_or(id));

@@ -1,13 +1,13 @@
 //! Restores a CLI from its last-known-good copy. The copy is never modified, so an interrupted restore can be run
 //! again.
 
-use super::installation::{Installation, check_scope};
+use super::installation::{Installation, check_affects_only_cli};
 use super::program;
 use super::record::{LastRollback, ReleaseRecord};
 use super::release::{CliRelease, UNREADABLE_ID};
 use super::rewrites::RewrittenFiles;
 use super::settling::{InstallationSample, find_moved_aside};
-use super::store::{self, CopyManifest, LockedStore, check_space};
+use super::store::{self, CopyManifest, LockedStore, check_free_space};
 use crate::access;
 use crate::error::{AtPath as _, RollbackError};
 use crate::target::{RestoreRequester, RollbackTarget};
@@ -23,15 +23,15 @@ use zeta_bft_judge::RepairAttempt;
 /// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
 /// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
 /// failed, because that update may work.
-pub fn restore(target: &RollbackTarget, requester: RestoreRequester) -> Result<String, RollbackError> {
+pub fn restore_cli_copy(target: &RollbackTarget, requester: RestoreRequester) -> Result<String, RollbackError> {
     match roll_back(target, requester) {
         // A failed step would make the ladder move on, although the new installation may work.
-        Err(error @ RollbackError::Installing) if requester == RestoreRequester::Step => Ok(error.to_string()),
+        Err(error @ RollbackError::Installing) if requester == RestoreRequester::RepairStep => Ok(error.to_string()),
         result => result,
     }
 }
 
-/// Does the work of [`restore`], but fails with [`RollbackError::Installing`] whoever has asked for it.
+/// Does the work of [`restore_cli_copy`], but fails with [`RollbackError::Installing`] whoever has asked for it.
 fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<String, RollbackError> {
     let store = LockedStore::lock(&target.store)?;
     let (ref target, mut manifest) = open_saved_copy(target)?;
@@ -39,14 +39,14 @@ fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<Str
     let installation = Installation::scan(target).ok();
     let mut sample = InstallationSample::from_scan(target, installation.as_ref());
     let record = ReleaseRecord::read(store.dir, clock::unix_ms());
-    let is_unjudged = requester == RestoreRequester::Step && record.failing.is_none();
+    let is_unjudged = requester == RestoreRequester::RepairStep && record.failing.is_none();
 
     // Compare the files that the CLI rewrites too, because what it has written there may be why it fails.
-    let whole = Installation::scan_with_rewrites(target, RewrittenFiles::default());
-    let replaced = if whole.is_ok_and(|whole| manifest.matches_installation(store.dir, &whole)) {
+    let full_scan = Installation::scan_with_rewrites(target, RewrittenFiles::default());
+    let replaced = if full_scan.is_ok_and(|installed| manifest.matches_installation(store.dir, &installed)) {
         saved.id.clone()
     } else if let Some(found) = &installation {
-        record.update_id(found)
+        record.id_for_cli_update(found)
     } else {
         UNREADABLE_ID.to_owned()
     };
@@ -56,13 +56,13 @@ fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<Str
     }
 
     let has_changed_again = record.failing.is_some_and(|failing| failing != replaced);
-    if requester == RestoreRequester::Step && replaced != saved.id && has_changed_again {
+    if requester == RestoreRequester::RepairStep && replaced != saved.id && has_changed_again {
         return Ok("the CLI has changed again since its last tick, and gets its own trial; nothing was changed".into());
     }
     if replaced == saved.id {
         return Ok("the installation already matches the last-known-good copy; nothing was changed".into());
     }
-    if sample.has_installer || (sample.is_unfinished && is_unjudged) {
+    if sample.is_installer_running || (sample.is_unfinished && is_unjudged) {
         return Err(RollbackError::Installing);
     }
 
@@ -76,7 +76,7 @@ fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<Str
     let _ = tree::remove(&target.with_replaced_store().store);
     if let Some(installation) = installation {
         releases.push(CliRelease::new(replaced.clone(), installation.version()));
-        if requester == RestoreRequester::Step {
+        if requester == RestoreRequester::RepairStep {
             let kept = target.with_replaced_store();
             let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
         }
@@ -85,7 +85,7 @@ fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<Str
     let mut warning = install_copy(target, &store, &manifest, &sample)?;
     // Store the fingerprint of the restored files, so that the wrapper need not compare them with the copy.
     if let Ok(restored) = Installation::scan(target)
-        && restored.parts.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
+        && restored.trees.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
     {
         manifest.fingerprint = restored.fingerprint();
         let _ = manifest.write(store.dir);
@@ -139,7 +139,7 @@ pub(super) fn undo_rollback(target: &RollbackTarget) -> Result<bool, RollbackErr
 
     // The update has new files now, and so a new id.
     let update = Installation::scan(target)?;
-    ReleaseRecord::update(&store, |record| record.rename_replaced(record.update_id(&update)))?;
+    ReleaseRecord::update(&store, |record| record.set_rolled_back_update_id(record.id_for_cli_update(&update)))?;
     Ok(true)
 }
 
@@ -152,8 +152,8 @@ fn open_saved_copy(target: &RollbackTarget) -> Result<(RollbackTarget, CopyManif
     Ok((RollbackTarget { search_path: manifest.search_path.clone(), ..target.clone() }, manifest))
 }
 
-/// Installs the saved copy, unless the installation has changed since `judged`. Returns a warning to append to the
-/// receipt, or an empty string.
+/// Installs the saved copy, unless the installation has changed since the sample `judged` was taken. Returns a warning
+/// to append to the receipt, or an empty string.
 pub(super) fn install_copy(
     target: &RollbackTarget,
     store: &LockedStore<'_>,
@@ -161,10 +161,10 @@ pub(super) fn install_copy(
     judged: &InstallationSample,
 ) -> Result<String, RollbackError> {
     let roots: Vec<_> = manifest.parts.iter().map(|(root, _)| root).collect();
-    roots.iter().try_for_each(|root| check_scope(target, root))?;
+    roots.iter().try_for_each(|root| check_affects_only_cli(target, root))?;
     let trees = store.read_verified_trees(manifest)?;
 
-    let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage(root, tree));
+    let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage_copy(root, tree));
 
     // Remove what a killed npm has moved aside, because it would make npm's next installation fail with ENOTEMPTY.
     let packages = roots.iter().filter(|root| root.iter().any(|name| name == "node_modules"));
@@ -177,7 +177,7 @@ pub(super) fn install_copy(
         Err(RollbackError::Installing)
     };
 
-    let mut needless = if swapped.is_ok() && !judged.has_installer { abandoned } else { Vec::new() };
+    let mut needless = if swapped.is_ok() && !judged.is_installer_running { abandoned } else { Vec::new() };
     needless.extend(roots.iter().map(|root| staging_path(root)));
     let leftovers: Vec<_> = needless.iter().filter_map(|path| tree::remove(path).err()).collect();
     swapped?;
@@ -197,12 +197,12 @@ fn staging_path(root: &Path) -> PathBuf {
 }
 
 /// Copies `tree` to the staging path of `root`, with the installed directory's mode and credentials.
-fn stage(root: &Path, tree: &FileTree) -> Result<(), RollbackError> {
+fn stage_copy(root: &Path, tree: &FileTree) -> Result<(), RollbackError> {
     let staged = staging_path(root);
     let parent = root.parent().unwrap_or(root);
     fs::create_dir_all(parent).at(parent)?;
     tree::remove(&staged)?;
-    check_space(parent, tree::check_size([tree])?)?;
+    check_free_space(parent, tree::checked_disk_usage([tree])?)?;
     tree.copy_to(&staged)?;
 
     let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|meta| meta.is_dir());

@@ -32,10 +32,14 @@ impl RewrittenFiles {
     }
 
     /// Updates the stored list after a run. A file that the run has `written` is listed if it was listed already, or if
-    /// the run `before` it wrote that file too. All other files are dropped.
-    pub fn learn(store: &Path, before: &BTreeSet<PathBuf>, written: &BTreeSet<PathBuf>) -> Result<(), RollbackError> {
+    /// the previous run wrote that file too. All other files are dropped.
+    pub fn update_stored(
+        store: &Path,
+        written_by_previous_run: &BTreeSet<PathBuf>,
+        written: &BTreeSet<PathBuf>,
+    ) -> Result<(), RollbackError> {
         let known = Self::read(store);
-        let earlier = before.iter().flat_map(|path| [path.clone(), name_pattern(path)]);
+        let earlier = written_by_previous_run.iter().flat_map(|path| [path.clone(), name_pattern(path)]);
         let earlier: BTreeSet<_> = earlier.chain(known.0.iter().cloned()).collect();
 
         let repeated = |path: &PathBuf| earlier.get(path).or_else(|| earlier.get(&name_pattern(path))).cloned();

@@ -31,7 +31,7 @@ pub(super) struct InstallationSample {
     /// Whether the program is missing or unreadable, or npm has not yet removed the previous version.
     pub is_unfinished: bool,
     /// Whether it is unfinished or lacks a saved part, such as its interpreter, and npm is still running.
-    pub has_installer: bool,
+    pub is_installer_running: bool,
 }
 
 impl InstallationSample {
@@ -39,12 +39,12 @@ impl InstallationSample {
         Self::from_scan(target, Installation::scan(target).ok().as_ref())
     }
 
-    /// Samples the installation that a scan has `found`. If the scan has failed, this reads the installed paths that
-    /// the saved copy lists.
+    /// Takes a stamp of each path of the installation that a scan has `found`, and finds out whether npm has finished.
+    /// If the scan has failed, this reads the installed paths that the saved copy lists.
     pub fn from_scan(target: &RollbackTarget, found: Option<&Installation>) -> Self {
         let saved = CopyManifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
         let stamps: BTreeMap<_, _> = match found {
-            Some(found) => found.parts.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
+            Some(found) => found.trees.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
             None => saved
                 .iter()
                 .filter_map(|(root, _)| Some((root.clone(), FileTree::scan_installed(root).ok()?.stamp())))
@@ -52,11 +52,16 @@ impl InstallationSample {
         };
 
         // Ignore what a killed npm has left behind, if the CLI has been restored or saved since then.
-        let settled_at = CopyManifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
-        let is_fresh = |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= settled_at);
+        let manifest_changed_at = CopyManifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
+        let is_fresh =
+            |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= manifest_changed_at);
         let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| find_moved_aside(root)).any(is_fresh);
         let lacks_part = stamps.len() < saved.len();
-        Self { stamps, is_unfinished, has_installer: (is_unfinished || lacks_part) && is_npm_running(target.uid) }
+        Self {
+            stamps,
+            is_unfinished,
+            is_installer_running: (is_unfinished || lacks_part) && is_npm_running(target.uid),
+        }
     }
 
     pub fn has_same_files(&self, other: &Self) -> bool {
@@ -66,7 +71,7 @@ impl InstallationSample {
     /// Whether an installation whose files have stayed the same for `age` may be judged.
     pub fn is_settled(&self, age: Duration) -> bool {
         let min_age = if self.is_unfinished { ABANDONED_AFTER } else { SETTLES_IN };
-        !self.has_installer && age >= min_age
+        !self.is_installer_running && age >= min_age
     }
 }
 
@@ -75,7 +80,7 @@ fn changed_at(meta: &fs::Metadata) -> (i64, i64) {
     (meta.ctime(), meta.ctime_nsec())
 }
 
-/// Each `.NAME-SUFFIX` that npm has put beside `root`.
+/// Finds the old versions of `root` that npm has moved aside during an update. They are beside it, as `.NAME-SUFFIX`.
 pub(super) fn find_moved_aside(root: &Path) -> Vec<PathBuf> {
     let prefix = format!(".{}-", root.file_name().unwrap_or_default().display());
     let is_suffix =
@@ -86,9 +91,10 @@ pub(super) fn find_moved_aside(root: &Path) -> Vec<PathBuf> {
     siblings.filter(|entry| entry.file_name().to_str().is_some_and(is_old_version)).map(|entry| entry.path()).collect()
 }
 
+/// Whether the user `uid` has an npm process that is installing or updating packages.
 fn is_npm_running(uid: u32) -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let own = processes.filter(|process| process.metadata().is_ok_and(|meta| meta.uid() == uid));
-    let mut titles = own.filter_map(|process| fs::read_to_string(process.path().join("comm")).ok());
+    let user_processes = processes.filter(|process| process.metadata().is_ok_and(|meta| meta.uid() == uid));
+    let mut titles = user_processes.filter_map(|process| fs::read_to_string(process.path().join("comm")).ok());
     titles.any(|title| NPM_TITLES.iter().any(|start| title.starts_with(start)))
 }

@@ -52,15 +52,16 @@ impl CopyManifest {
         }
     }
 
-    /// Writes the installation into the copy's slot, which must not exist, and lists its parts.
+    /// Copies each top-level path of the installation into the copy's slot directory, which must not exist, and adds
+    /// that path and its checksum to `parts`.
     fn copy_installation(&mut self, store: &Path, installation: &Installation) -> Result<(), RollbackError> {
         let slot = slot_dir(store, self.second_slot);
         fs::create_dir(&slot).at(&slot)?;
 
-        for (index, (root, tree)) in installation.parts.iter().enumerate() {
+        for (index, (root, tree)) in installation.trees.iter().enumerate() {
             let part = slot.join(index.to_string());
             if self.has_outlines {
-                tree.link_to(&part)?;
+                tree.hard_link_to(&part)?;
             } else {
                 tree.copy_to(&part)?;
             }
@@ -69,6 +70,7 @@ impl CopyManifest {
         Ok(())
     }
 
+    /// The hash of `tree` in the form that this manifest lists: of its contents, or only of its names, modes and sizes.
     fn checksum(&self, tree: &FileTree) -> Result<String, RollbackError> {
         if self.has_outlines { tree.outline_hash() } else { tree.checksum() }
     }
@@ -80,7 +82,7 @@ impl CopyManifest {
     /// Reads the manifest. This needs no lock, because the file is replaced atomically.
     pub fn read(store: &Path) -> Result<Self, RollbackError> {
         let path = Self::path(store);
-        let file = match files::open_plain(&path) {
+        let file = match files::open_no_follow(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(store.into())),
             opened => opened.at(&path)?,
         };
@@ -104,21 +106,24 @@ impl CopyManifest {
     /// An interpreter that the copy lacks is no difference, because a restore would not touch it.
     pub fn matches_installation(&self, store: &Path, installation: &Installation) -> bool {
         let is_saved = |root: &PathBuf| self.parts.iter().any(|(saved, _)| saved == root);
-        let is_compared = |root: &PathBuf| is_saved(root) || !installation.interpreter.contains(root);
-        let parts: Vec<_> = installation.parts.iter().filter(|(root, _)| is_compared(root)).collect();
+        let is_compared = |root: &PathBuf| is_saved(root) || !installation.interpreter_paths.contains(root);
+        let parts: Vec<_> = installation.trees.iter().filter(|(root, _)| is_compared(root)).collect();
         let mut fingerprint = installation.fingerprint();
         fingerprint.retain(|(root, _)| is_compared(root));
 
         let is_same = |index: usize| {
             let (root, tree) = parts[index];
-            let Ok(mut copy) = self.read_part(store, index) else { return false };
-            copy.disregard(|name| installation.rewrites.contains(&root.join(name)));
+            let Ok(mut copy) = self.scan_saved_tree(store, index) else { return false };
+            copy.mark_rewritten(|name| installation.rewritten_files.contains(&root.join(name)));
             *root == self.parts[index].0 && copy.has_same_files(tree)
         };
-        fingerprint == self.fingerprint || (parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
+        if fingerprint == self.fingerprint {
+            return true;
+        }
+        parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same)
     }
 
-    fn read_part(&self, store: &Path, index: usize) -> Result<FileTree, RollbackError> {
+    fn scan_saved_tree(&self, store: &Path, index: usize) -> Result<FileTree, RollbackError> {
         FileTree::scan_copy(&slot_dir(store, self.second_slot).join(index.to_string()))
     }
 
@@ -129,8 +134,9 @@ impl CopyManifest {
     }
 }
 
-fn slot_dir(store: &Path, second: bool) -> PathBuf {
-    store.join(if second { "copy-1" } else { "copy-0" })
+/// One of the two directories that take turns in holding the saved copy.
+fn slot_dir(store: &Path, is_second_slot: bool) -> PathBuf {
+    store.join(if is_second_slot { "copy-1" } else { "copy-0" })
 }
 
 /// The directory that holds a persona's saved CLI copy, locked against a concurrent save or restore.
@@ -150,7 +156,7 @@ impl<'a> LockedStore<'a> {
     pub fn read_verified_trees(&self, manifest: &CopyManifest) -> Result<Vec<FileTree>, RollbackError> {
         let mut trees = Vec::new();
         for (index, (_, expected)) in manifest.parts.iter().enumerate() {
-            match manifest.read_part(self.dir, index) {
+            match manifest.scan_saved_tree(self.dir, index) {
                 Ok(tree) if manifest.checksum(&tree).is_ok_and(|checksum| checksum == *expected) => trees.push(tree),
                 _ => return Err(RollbackError::Damaged(self.dir.into())),
             }
@@ -159,10 +165,13 @@ impl<'a> LockedStore<'a> {
     }
 }
 
-/// Saves the installed CLI as the last-known-good copy. `ticked` is the CLI's fingerprint from the start of a
+/// Saves the installed CLI as the last-known-good copy. `fingerprint_at_tick` is its fingerprint from the start of a
 /// successful tick; saving fails if the CLI has changed since. Returns the bytes used, or `None` if an intact copy
 /// already exists.
-pub(super) fn save(target: &RollbackTarget, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
+pub(super) fn save(
+    target: &RollbackTarget,
+    fingerprint_at_tick: &[(PathBuf, String)],
+) -> Result<Option<u64>, RollbackError> {
     let store = LockedStore::lock(&target.store)?;
     let previous = match CopyManifest::read(store.dir) {
         Err(RollbackError::NoCopy(_) | RollbackError::Damaged(_)) => None,
@@ -175,7 +184,7 @@ pub(super) fn save(target: &RollbackTarget, ticked: &[(PathBuf, String)]) -> Res
     tree::remove(&slot)?;
 
     let is_current = |old: &CopyManifest| {
-        old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path
+        old.fingerprint == fingerprint_at_tick && old.cli == target.cli && old.search_path == target.search_path
     };
     if let Some(old) = &previous
         && is_current(old)
@@ -186,19 +195,23 @@ pub(super) fn save(target: &RollbackTarget, ticked: &[(PathBuf, String)]) -> Res
     }
 
     let installation = Installation::scan(target)?;
-    if installation.fingerprint() != ticked {
+    if installation.fingerprint() != fingerprint_at_tick {
         return Err(RollbackError::Changed);
     }
 
-    let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
-    check_space(store.dir, 2 * bytes + RESERVE_BYTES)?;
+    let bytes = tree::checked_disk_usage(installation.trees.iter().map(|(_, tree)| tree))?;
+    check_free_space(store.dir, 2 * bytes + RESERVE_BYTES)?;
 
-    let mut manifest =
-        CopyManifest { second_slot, fingerprint: ticked.to_vec(), ..CopyManifest::empty(target, &installation) };
+    let mut manifest = CopyManifest {
+        second_slot,
+        fingerprint: fingerprint_at_tick.to_vec(),
+        ..CopyManifest::empty(target, &installation)
+    };
     let copied = manifest.copy_installation(store.dir, &installation).and_then(|()| {
         // Even a file that the CLI always rewrites must be copied whole.
         let now = Installation::scan(target)?;
-        let is_unchanged = now.fingerprint() == ticked && now.write_stamps() == installation.write_stamps();
+        let is_unchanged =
+            now.fingerprint() == fingerprint_at_tick && now.write_stamps() == installation.write_stamps();
         if is_unchanged { Ok(()) } else { Err(RollbackError::Changed) }
     });
     if let Err(error) = copied {
@@ -223,11 +236,11 @@ pub(super) fn set_aside(target: &RollbackTarget, installation: &Installation) ->
 /// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.
 fn has_duplicated_hard_links(target: &RollbackTarget, copy: &[FileTree]) -> bool {
     let Ok(installation) = Installation::scan(target) else { return false };
-    installation.parts.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
+    installation.trees.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
 }
 
 /// Fails unless the file system of `dir` has `needed` bytes free.
-pub(super) fn check_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
+pub(super) fn check_free_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
     let stats = rustix::fs::statvfs(dir).at(dir)?;
     let free = stats.f_bavail.saturating_mul(stats.f_frsize);
     if free < needed { Err(RollbackError::NoSpace { path: dir.to_owned(), free, needed }) } else { Ok(()) }

@@ -31,18 +31,18 @@ const QUOTA: TickClassification = reading::environment(Reason::Quota);
 /// A run that exits with 0, makes no call and has this result.
 pub(crate) fn run_with(reading: TickClassification) -> CliRun<'static> {
     CliRun {
-        reading,
-        ended: ProcessEnd::Exited(0),
+        classification: reading,
+        process_end: ProcessEnd::Exited(0),
         duration: Duration::ZERO,
         error_line: None,
         obstacle: None,
         login_fault: None,
         has_known_cause: false,
         is_vendor_cli: false,
-        ends_wrapper: false,
+        keeps_ending_wrapper: false,
         has_crashed_at_start: false,
         is_silent: false,
-        has_room_again: false,
+        has_disk_space_again: false,
         ends_at_cost_limit: false,
         tools: ToolUse::default(),
         failed_call: None,
@@ -52,7 +52,7 @@ pub(crate) fn run_with(reading: TickClassification) -> CliRun<'static> {
 }
 
 fn restore(target: &RollbackTarget) -> Result<String, Error> {
-    super::restore(target, RestoreRequester::Operator)
+    super::restore_cli_copy(target, RestoreRequester::Operator)
 }
 
 struct Home {
@@ -69,9 +69,9 @@ impl Home {
             home: Some(dir.path().into()),
             store: dir.path().join("store"),
             search_path: vec![dir.path().join("first"), dir.path().join("bin")],
-            protected: vec![dir.path().into()],
-            other_users: Vec::new(),
-            peers: vec![(
+            protected_dirs: vec![dir.path().into()],
+            personas_of_other_users: Vec::new(),
+            peer_clis: vec![(
                 PersonaId::new("vera").unwrap(),
                 CliLocation { program: "other".into(), install_paths: Vec::new() },
             )],
@@ -235,11 +235,11 @@ impl<'a> Wrapper<'a> {
 
     /// Begins a tick long after the last change of the CLI.
     async fn begin(&mut self) {
-        self.1.before_tick(self.1.wants_update_back()).await;
+        self.1.before_tick(self.1.should_undo_rollback()).await;
         self.1.changed_at = None;
         let output = fs::read_to_string(self.0.path("bin/cli")).unwrap_or_default();
         if self.1.needs_version_probe() {
-            self.1.set_version(
+            self.1.record_version_probe(
                 if output.contains('.') { VersionProbeResult::Starts } else { VersionProbeResult::Fails },
                 &output,
             );
@@ -272,7 +272,7 @@ impl<'a> Wrapper<'a> {
     }
 
     fn roll_back(&self) -> String {
-        super::restore(&self.0.target, RestoreRequester::Step).unwrap()
+        super::restore_cli_copy(&self.0.target, RestoreRequester::RepairStep).unwrap()
     }
 
     async fn holds_updates(&self) -> bool {
@@ -440,11 +440,11 @@ async fn if_the_old_version_fails_too_the_update_is_put_back_and_not_blamed_agai
 
 #[tokio::test]
 async fn an_update_that_does_not_start_or_that_the_operator_removed_is_not_put_back() {
-    for (update, requester) in [("crash", RestoreRequester::Step), ("2.0", RestoreRequester::Operator)] {
+    for (update, requester) in [("crash", RestoreRequester::RepairStep), ("2.0", RestoreRequester::Operator)] {
         let home = Home::npm();
         let mut wrapper = Wrapper::updated(&home, update).await;
         wrapper.tick(REFUSED).await;
-        super::restore(&home.target, requester).unwrap();
+        super::restore_cli_copy(&home.target, requester).unwrap();
         for _ in 0..4 {
             wrapper.tick(REFUSED).await;
         }
@@ -510,7 +510,7 @@ fn an_update_that_an_older_wrapper_knows_by_its_contents_is_rolled_back() {
         record.failing = Some(id)
     })
     .unwrap();
-    assert!(super::restore(&home.target, RestoreRequester::Step).unwrap().starts_with("restored"));
+    assert!(super::restore_cli_copy(&home.target, RestoreRequester::RepairStep).unwrap().starts_with("restored"));
 }
 
 #[test]

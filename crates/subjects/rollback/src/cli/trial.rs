@@ -8,30 +8,30 @@ use zeta_bft_published::wrapper_notes::{CliChange, CliChangeStage};
 #[derive(Clone, Debug, Default)]
 pub(super) struct CliTrial {
     /// The id of the installed CLI.
-    pub installed: String,
+    pub installed_id: String,
     /// The id of the CLI's saved last-known-good copy, if there is one.
-    pub saved: Option<String>,
+    pub saved_id: Option<String>,
     pub record: ReleaseRecord,
     good_ticks: u32,
 }
 
 impl CliTrial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
-    pub fn observe(&mut self, installed: String, saved: Option<String>, record: ReleaseRecord) {
-        let good_ticks = if installed == self.installed { self.good_ticks } else { 0 };
-        *self = Self { installed, saved, record, good_ticks };
+    pub fn record_scan(&mut self, installed: String, saved: Option<String>, record: ReleaseRecord) {
+        let good_ticks = if installed == self.installed_id { self.good_ticks } else { 0 };
+        *self = Self { installed_id: installed, saved_id: saved, record, good_ticks };
     }
 
     /// The trial in the form that the judge takes.
     pub fn history(&self) -> CliHistory {
         CliHistory {
-            installed: self.installed.clone(),
-            is_update: self.saved.is_some() && !self.is_saved_copy_installed(),
+            installed: self.installed_id.clone(),
+            is_update: self.saved_id.is_some() && !self.is_saved_copy_installed(),
             is_cleared: self
-                .cleared_update()
-                .is_some_and(|cleared| self.record.is_same_release(cleared, &self.installed)),
+                .exonerated_update_id()
+                .is_some_and(|cleared| self.record.is_same_release(cleared, &self.installed_id)),
             good_ticks: self.good_ticks,
-            is_failing: self.record.failing.as_ref() == Some(&self.installed),
+            is_failing: self.record.failing.as_ref() == Some(&self.installed_id),
             earlier_failure: self.record.earlier_failure.clone(),
             update_failure: self.record.update_failure.clone(),
             rollback: self.rollback_in_effect().map(|rollback| rollback.attempt),
@@ -52,7 +52,7 @@ impl CliTrial {
     }
 
     fn is_saved_copy_installed(&self) -> bool {
-        self.saved.as_ref() == Some(&self.installed)
+        self.saved_id.as_ref() == Some(&self.installed_id)
     }
 
     /// The last rollback, if the copy that it has restored is still installed.
@@ -61,23 +61,23 @@ impl CliTrial {
     }
 
     /// The id of the update that was last rolled back, if it is able to start and the restored version fails too.
-    fn cleared_update(&self) -> Option<&str> {
+    fn exonerated_update_id(&self) -> Option<&str> {
         let rollback = self.record.rollback.as_ref()?;
         let can_start = self.record.release(&rollback.replaced).is_none_or(|release| release.starts);
         if rollback.attempt.has_failed() && can_start { Some(rollback.replaced.as_str()) } else { None }
     }
 
     /// Whether a CLI update that was rolled back should be installed again, because the old version fails too.
-    pub fn wants_update_back(&self) -> bool {
-        self.is_saved_copy_installed() && self.cleared_update().is_some()
+    pub fn should_undo_rollback(&self) -> bool {
+        self.is_saved_copy_installed() && self.exonerated_update_id().is_some()
     }
 
     /// What `status` shows about an update that is on trial or was rolled back.
     pub fn status_note(&self, has_update_switch: bool) -> Option<CliChange> {
-        let saved = self.saved.as_ref()?;
+        let saved = self.saved_id.as_ref()?;
         let cli = self.history();
         let (new, stage) = if cli.is_on_trial() {
-            (&self.installed, trial_stage(&cli))
+            (&self.installed_id, trial_stage(&cli))
         } else {
             let rollback = self.rollback_in_effect()?;
             (&rollback.replaced, self.rollback_stage(rollback, has_update_switch))

@@ -29,7 +29,7 @@ pub(crate) type InstallationFingerprint = Vec<(PathBuf, String)>;
 pub(super) struct CliScan {
     pub installed: CliRelease,
     /// The id of the copy of the CLI that is saved for rollback, if there is one.
-    pub saved: Option<String>,
+    pub saved_id: Option<String>,
     pub record: ReleaseRecord,
     pub sample: InstallationSample,
     pub rewrites_program: bool,
@@ -41,7 +41,7 @@ pub(super) struct CliScan {
 struct CachedId {
     fingerprint: InstallationFingerprint,
     /// The id of the saved copy at that time.
-    saved: Option<String>,
+    saved_id: Option<String>,
     id: String,
 }
 
@@ -49,27 +49,27 @@ struct CachedId {
 #[derive(Debug)]
 pub(super) struct CopyWorker {
     target: RollbackTarget,
-    cached: CachedId,
-    /// The installation's id at the last save attempt. The same installation is not saved again before `due`.
-    handled: String,
-    due: Timestamp,
+    cached_id: CachedId,
+    /// The installation's id at the last save attempt. The same installation is not saved again before `next_save_at`.
+    last_save_attempt_id: String,
+    next_save_at: Timestamp,
     last_error: String,
     /// The [`Installation::write_stamps`] and the version in the last scan. `None` if the installation was unfinished.
     before_run: Option<(BTreeSet<u64>, Option<String>)>,
     /// The paths that the last run wrote.
-    written: BTreeSet<PathBuf>,
+    written_by_last_run: BTreeSet<PathBuf>,
 }
 
 impl CopyWorker {
     pub fn new(target: RollbackTarget) -> Self {
         Self {
             target,
-            cached: CachedId::default(),
-            handled: String::new(),
-            due: Timestamp::ZERO,
+            cached_id: CachedId::default(),
+            last_save_attempt_id: String::new(),
+            next_save_at: Timestamp::ZERO,
             last_error: String::new(),
             before_run: None,
-            written: BTreeSet::new(),
+            written_by_last_run: BTreeSet::new(),
         }
     }
 
@@ -79,7 +79,7 @@ impl CopyWorker {
         let mut scan = self.read_state()?;
         // Undo the rollback only if the restored version is still installed. The operator may have installed another
         // one since the last tick.
-        let is_restored = scan.saved.as_ref() == Some(&scan.installed.id);
+        let is_restored = scan.saved_id.as_ref() == Some(&scan.installed.id);
         let fails_too = scan.record.rollback.as_ref().is_some_and(|rollback| rollback.attempt.has_failed());
         if undo_rollback && is_restored && fails_too {
             match restore::undo_rollback(&self.target) {
@@ -103,26 +103,28 @@ impl CopyWorker {
         let found = Installation::scan(&self.target);
         let sample = InstallationSample::from_scan(&self.target, found.as_ref().ok());
         let complete = if sample.is_unfinished { None } else { found.as_ref().ok() };
-        let rewrites_program = complete.is_some_and(|found| found.rewrites.contains(&found.executable));
+        let rewrites_program = complete.is_some_and(|found| found.rewritten_files.contains(&found.executable));
         self.before_run = complete.map(|found| (found.write_stamps(), found.version()));
 
         let fingerprint = match found {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
                 let saved_id = saved.as_ref().map(|saved| saved.id.clone());
-                if self.cached.fingerprint != fingerprint || self.cached.saved != saved_id {
+                // Work out the id again only if the installation or the copy has changed, because that can read every
+                // file.
+                if self.cached_id.fingerprint != fingerprint || self.cached_id.saved_id != saved_id {
                     let id = match saved_id.clone() {
                         Some(id) if manifest.is_some_and(|copy| copy.matches_installation(store, &found)) => id,
-                        Some(_) => record.update_id(&found),
+                        Some(_) => record.id_for_cli_update(&found),
                         None => release_id(&fingerprint),
                     };
-                    self.cached = CachedId { fingerprint: fingerprint.clone(), saved: saved_id, id };
+                    self.cached_id = CachedId { fingerprint: fingerprint.clone(), saved_id, id };
                 }
-                installed.id.clone_from(&self.cached.id);
+                installed.id.clone_from(&self.cached_id.id);
                 installed.version = found.version();
                 Ok(fingerprint)
             }
-            Err(error) if error.is_damage() && saved.is_some() => Err(error),
+            Err(error) if error.may_mean_damaged_cli() && saved.is_some() => Err(error),
             Err(error) => {
                 self.log_new_error(Err(error));
                 return None;
@@ -137,28 +139,36 @@ impl CopyWorker {
         {
             record.remember_release(saved.clone(), None);
         }
-        Some(CliScan { installed, saved: saved.map(|saved| saved.id), record, sample, rewrites_program, fingerprint })
+        Some(CliScan {
+            installed,
+            saved_id: saved.map(|saved| saved.id),
+            record,
+            sample,
+            rewrites_program,
+            fingerprint,
+        })
     }
 
-    /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
+    /// Writes the rollback record after a tick. With `should_save_copy`, first saves the CLI that ran the tick as the
     /// last-known-good copy.
-    pub fn finish_tick(&mut self, scan: CliScan, mut record: ReleaseRecord, save: bool) {
-        let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
-        let saved = if save {
-            scan.fingerprint.and_then(|ticked| self.save_if_due(scan.installed.id.clone(), &ticked))
+    pub fn finish_tick(&mut self, scan: CliScan, mut record: ReleaseRecord, should_save_copy: bool) {
+        let is_new = scan.saved_id.as_ref() != Some(&scan.installed.id);
+        let saved = if should_save_copy {
+            scan.fingerprint
+                .and_then(|fingerprint_at_tick| self.save_if_due(scan.installed.id.clone(), &fingerprint_at_tick))
         } else {
             Ok(false)
         };
-        record.has_metadata_ids |= save && saved.is_ok();
+        record.has_metadata_ids |= should_save_copy && saved.is_ok();
         if is_new && matches!(saved, Ok(true)) {
             record.rollback = None;
             // From now on, the release has the id of its copy.
             let release = record.release(&scan.installed.id).cloned().unwrap_or(scan.installed);
-            record.remember_release(CliRelease { id: self.handled.clone(), ..release }, None);
+            record.remember_release(CliRelease { id: self.last_save_attempt_id.clone(), ..release }, None);
         }
 
         let recorded = self.write_record(&scan.record, record);
-        if save || recorded.is_err() {
+        if should_save_copy || recorded.is_err() {
             self.log_new_error(saved.and(recorded));
         }
     }
@@ -170,10 +180,10 @@ impl CopyWorker {
             (Some((writes, version)), Ok(found)) if found.version() == version => found.written_since(&writes),
             _ => BTreeSet::new(),
         };
-        if let Err(error) = RewrittenFiles::learn(&self.target.store, &self.written, &written) {
+        if let Err(error) = RewrittenFiles::update_stored(&self.target.store, &self.written_by_last_run, &written) {
             self.log_new_error(Err(error));
         }
-        self.written = written;
+        self.written_by_last_run = written;
     }
 
     pub fn sample(&self) -> InstallationSample {
@@ -201,14 +211,19 @@ impl CopyWorker {
         if has_rollback { Ok(()) } else { tree::remove(&replaced) }
     }
 
-    /// Saves a copy of the installation if one is needed. Returns whether a copy was written.
-    fn save_if_due(&mut self, id: String, ticked: &InstallationFingerprint) -> Result<bool, RollbackError> {
-        if id == self.handled && clock::now() < self.due && self.target.store.exists() {
+    /// Saves or verifies the copy of the installation `id`, unless that was tried recently. `fingerprint_at_tick` is
+    /// its fingerprint from the start of the tick. Returns whether a copy was written.
+    fn save_if_due(
+        &mut self,
+        id: String,
+        fingerprint_at_tick: &InstallationFingerprint,
+    ) -> Result<bool, RollbackError> {
+        if id == self.last_save_attempt_id && clock::now() < self.next_save_at && self.target.store.exists() {
             return Ok(false);
         }
 
-        let saved = store::save(&self.target, ticked);
-        self.handled = match CopyManifest::read(&self.target.store) {
+        let saved = store::save(&self.target, fingerprint_at_tick);
+        self.last_save_attempt_id = match CopyManifest::read(&self.target.store) {
             Ok(manifest) if saved.is_ok() => release_id(&manifest.parts),
             _ => id,
         };
@@ -217,7 +232,7 @@ impl CopyWorker {
             Err(RollbackError::Changed) => Duration::ZERO,
             Err(_) => RETRY_INTERVAL,
         };
-        self.due = clock::now() + wait;
+        self.next_save_at = clock::now() + wait;
 
         let Some(bytes) = saved? else { return Ok(false) };
         tracing::info!(store = %self.target.store.display(), bytes, "saved a last-known-good copy of the CLI");

@@ -71,9 +71,9 @@ impl FileChange {
         Self { path: path.to_owned(), details }
     }
 
-    /// Keeps the keys that pass `test`. `None` if there are none.
-    pub fn filter_keys(mut self, test: impl Fn(&str) -> bool) -> Option<Self> {
-        self.details.retain(|key| test(key));
+    /// Reduces the change to those changed keys for which `should_keep` holds. `None` if there are none.
+    pub fn filter_keys(mut self, should_keep: impl Fn(&str) -> bool) -> Option<Self> {
+        self.details.retain(|key| should_keep(key));
         if self.details.is_empty() { None } else { Some(self) }
     }
 
@@ -103,6 +103,7 @@ impl FileChange {
         changes
     }
 
+    /// The file's path, with `~` for the home, and the first few details of its change.
     fn describe(&self, home: &Path) -> String {
         let path = match self.path.strip_prefix(home) {
             Ok(rest) => Path::new("~").join(rest),
@@ -114,7 +115,7 @@ impl FileChange {
 }
 
 /// Names the first few changes for an error line. Returns `None` if there are none.
-pub(super) fn describe(changes: &[FileChange], home: &Path) -> Option<String> {
+pub(super) fn describe_changes(changes: &[FileChange], home: &Path) -> Option<String> {
     if changes.is_empty() {
         return None;
     }
@@ -139,6 +140,7 @@ fn changed_keys(old: &KeyDigests, new: &KeyDigests) -> Vec<String> {
     changed
 }
 
+/// A short digest of each setting in a JSON or TOML file, or of each variable in a `.env` file.
 fn file_key_digests(path: &Path, content: &[u8]) -> KeyDigests {
     if !path.ends_with(".env") {
         return table_key_digests(&SettingsFormat::from_path(path).parse(content).unwrap_or_default());
@@ -151,6 +153,7 @@ fn file_key_digests(path: &Path, content: &[u8]) -> KeyDigests {
     table_key_digests(&variables.map(|(name, value)| (name.trim().to_owned(), value.into())).collect())
 }
 
+/// A short digest of each value in `table` and its nested tables, by the value's dotted name.
 fn table_key_digests(table: &SettingsTable) -> KeyDigests {
     let mut keys = KeyDigests::new();
     for (name, value) in table {

@@ -22,29 +22,29 @@ pub(super) struct FileBaseline<'a> {
 pub(super) struct FileDiagnosis {
     pub damage: SettingsDamage,
     /// Whether the CLI's error points at this damage.
-    pub is_named: bool,
+    pub is_named_by_error: bool,
     /// `None` if the file cannot be repaired without changing a key or a deny rule.
-    pub repaired: Option<Vec<u8>>,
+    pub repaired_content: Option<Vec<u8>>,
     /// Whether text that cannot be parsed seems to hold a new deny rule or hook.
     pub may_drop_denial: bool,
-    /// Whether `repaired` may lack a restriction of the good copy or of the damaged file.
+    /// Whether the repaired file may lack a restriction of the good copy or of the damaged file.
     pub may_loosen: bool,
-    /// Whether the damaged file may lack a restriction of `repaired`, and so must never be put back.
+    /// Whether the damaged file may lack a restriction of the repaired one, and so must never be put back.
     pub lacks_restriction: bool,
     /// The scripts that keep new hooks from starting.
-    pub missing: Vec<ScriptFile>,
+    pub broken_scripts: Vec<ScriptFile>,
 }
 
 impl FileDiagnosis {
     pub const fn new(damage: SettingsDamage, repaired: Option<Vec<u8>>) -> Self {
         Self {
             damage,
-            is_named: false,
-            repaired,
+            is_named_by_error: false,
+            repaired_content: repaired,
             may_drop_denial: false,
             may_loosen: false,
             lacks_restriction: false,
-            missing: Vec::new(),
+            broken_scripts: Vec::new(),
         }
     }
 }
@@ -61,7 +61,7 @@ impl FileBaseline<'_> {
             (Some(good), Some(current)) => self.diagnose_parsed(&good, &current, error),
             (None, Some(current)) => {
                 let diagnosis = self.diagnose_parsed(&SettingsTable::new(), &current, error)?;
-                Some(FileDiagnosis { may_loosen: !self.file.is_state, ..diagnosis })
+                Some(FileDiagnosis { may_loosen: !self.file.is_cli_state, ..diagnosis })
             }
             (Some(good), None) => Some(self.diagnose_unparsed(&good, content, error)),
             (None, None) if self.is_named_in(error) => {
@@ -73,10 +73,11 @@ impl FileBaseline<'_> {
 
     /// Whether the file restricted the model before it was damaged.
     pub fn has_restrictions(&self) -> bool {
+        // A version has restrictions if an empty file would lose some.
         let has_any = |version: &&Vec<u8>| {
             !guard_rails::find_lost(&self.file.path, version, self.format().empty_content()).is_empty()
         };
-        !self.file.is_state && [&self.good, &self.latest].iter().any(has_any)
+        !self.file.is_cli_state && [&self.good, &self.latest].iter().any(has_any)
     }
 
     /// Prepares the repair of a file that the CLI ignores because of `error`. Returns `None` if the file or its copy
@@ -91,7 +92,7 @@ impl FileBaseline<'_> {
 
         let mut diagnosis = self.diagnosis_from_table(SettingsDamage::Ignored, &good, &current, combined);
         if !is_repaired {
-            diagnosis.repaired = None;
+            diagnosis.repaired_content = None;
         }
         Some(FileDiagnosis { lacks_restriction: true, ..diagnosis })
     }
@@ -115,7 +116,9 @@ impl FileBaseline<'_> {
         FileDiagnosis { lacks_restriction: true, ..restored }
     }
 
-    /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
+    /// Prepares to try the good copy in place of `content`, which shows no damage but is suspected of causing failures.
+    /// Restrictions are reverted only as a last resort, as when `was_tried` says that an earlier restore did not help.
+    /// `None` if the copy cannot help.
     pub fn diagnose_suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<FileDiagnosis> {
         if guard_rails::is_codex_rules(&self.file.path) {
             let copy = FileDiagnosis {
@@ -138,16 +141,19 @@ impl FileBaseline<'_> {
 
         let reverted = merge::revert_except_guards(&good, &runnable, "");
         let combined = self.add_good_restrictions(&good, &current, &reverted);
-        if combined.is_certain && reverted != current && !was_tried {
+        if combined.is_certainly_as_strict && reverted != current && !was_tried {
             let damage = if broken.is_some() { SettingsDamage::Hook } else { SettingsDamage::Changed };
             let missing = broken.unwrap_or_default();
-            return Some(FileDiagnosis { missing, ..self.diagnosis_from_table(damage, &good, &current, combined) });
+            return Some(FileDiagnosis {
+                broken_scripts: missing,
+                ..self.diagnosis_from_table(damage, &good, &current, combined)
+            });
         }
 
         // All that is left to try is to revert the restrictions too. That is worth it if tools fail, because a new deny
         // rule can stop tools, but not the CLI.
         let table = merge::revert_including_guards(&good, &current);
-        let may_help = !combined.is_certain || (tools_fail && table != combined.table);
+        let may_help = !combined.is_certainly_as_strict || (tools_fail && table != combined.table);
         if !may_help {
             return None;
         }
@@ -155,7 +161,7 @@ impl FileBaseline<'_> {
             SettingsDamage::Changed,
             &good,
             &current,
-            CombinedSettings { table, is_certain: false },
+            CombinedSettings { table, is_certainly_as_strict: false },
         ))
     }
 
@@ -174,7 +180,8 @@ impl FileBaseline<'_> {
         let mut repaired = current.clone();
         let broken = hooks::remove_broken(good, &mut repaired, self.directories, HookCheck::Presence);
 
-        let quotes_changed_value = || !self.file.is_state && merge::quotes_changed_value(Some(good), current, error);
+        let quotes_changed_value =
+            || !self.file.is_cli_state && merge::quotes_changed_value(Some(good), current, error);
         let damage = if merge::revert_failed_servers(good, &mut repaired, error) {
             SettingsDamage::McpServer
         } else if broken.is_some() {
@@ -191,9 +198,9 @@ impl FileBaseline<'_> {
         let diagnosis =
             self.diagnosis_from_table(damage, good, current, self.add_good_restrictions(good, current, &repaired));
         Some(FileDiagnosis {
-            is_named: damage != SettingsDamage::Hook,
-            repaired: if is_repaired { diagnosis.repaired } else { None },
-            missing: broken.unwrap_or_default(),
+            is_named_by_error: damage != SettingsDamage::Hook,
+            repaired_content: if is_repaired { diagnosis.repaired_content } else { None },
+            broken_scripts: broken.unwrap_or_default(),
             ..diagnosis
         })
     }
@@ -207,15 +214,15 @@ impl FileBaseline<'_> {
         repaired: CombinedSettings,
     ) -> FileDiagnosis {
         FileDiagnosis {
-            may_loosen: !repaired.is_certain,
-            lacks_restriction: !self.file.is_state && !restrictions::are_kept(good, current),
+            may_loosen: !repaired.is_certainly_as_strict,
+            lacks_restriction: !self.file.is_cli_state && !restrictions::are_kept(good, current),
             ..FileDiagnosis::new(damage, self.serialize_repaired(good, repaired.table))
         }
     }
 
     /// Repairs a file that no longer parses: the good version, with the latest known keys and guards.
     fn diagnose_unparsed(&self, good: &SettingsTable, content: &[u8], error: &str) -> FileDiagnosis {
-        if self.file.is_state {
+        if self.file.is_cli_state {
             // The CLI wrote all of it, and a partly reverted state might be inconsistent.
             return self.diagnosis_from_text(SettingsDamage::Syntax, Some(self.latest.clone()), content, error);
         }
@@ -236,7 +243,7 @@ impl FileBaseline<'_> {
             || salvage::has_same_limits(&String::from_utf8_lossy(&self.latest), &String::from_utf8_lossy(content));
         FileDiagnosis {
             may_drop_denial: diagnosis.may_drop_denial && !is_cut_short,
-            may_loosen: !combined.is_certain || !has_same_limits,
+            may_loosen: !combined.is_certainly_as_strict || !has_same_limits,
             ..diagnosis
         }
     }
@@ -263,13 +270,14 @@ impl FileBaseline<'_> {
         }
 
         FileDiagnosis {
-            is_named: self.is_named_in(error),
+            is_named_by_error: self.is_named_in(error),
             may_drop_denial: copy.is_some_and(|copy| salvage::has_new_denial(&copy, &damaged)),
             ..FileDiagnosis::new(damage, repaired)
         }
     }
 
-    /// Adds the restrictions of `good` to `repaired`, which has those of `current`.
+    /// Adds the restrictions of `good` to `repaired`, which has those of `current`. The result is not certain to be as
+    /// strict as both if it turns off the hooks of `current`.
     fn add_good_restrictions(
         &self,
         good: &SettingsTable,
@@ -277,12 +285,12 @@ impl FileBaseline<'_> {
         repaired: &SettingsTable,
     ) -> CombinedSettings {
         // The names in a state file are the CLI's caches and counters, which only look like restrictions.
-        if self.file.is_state {
-            return CombinedSettings { table: repaired.clone(), is_certain: true };
+        if self.file.is_cli_state {
+            return CombinedSettings { table: repaired.clone(), is_certainly_as_strict: true };
         }
 
         let mut combined = restrictions::combine(good, repaired);
-        combined.is_certain &= !hooks::are_turned_off(current, &combined.table);
+        combined.is_certainly_as_strict &= !hooks::would_turn_hooks_off(current, &combined.table);
         combined
     }
 

@@ -15,36 +15,36 @@ use std::path::Path;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RestrictionKind {
     /// A list in which each item forbids something.
-    Denies,
+    DenyList,
     /// gemini's list of rules, each with its own decision.
-    Policy,
+    PolicyRules,
     /// A list that forbids whatever it does not have.
-    AllowsOnly,
+    AllowList,
     /// A switch that restricts while it has any value but `false`.
-    On,
+    RestrictsWhenOn,
     /// A switch that restricts while it is `false`.
-    Off,
+    RestrictsWhenOff,
     /// A permission or sandbox mode, whose values range from strict to loose.
     Mode,
 }
 
 /// The guard rails of a file. Each is listed with all of its names, because a CLI may migrate it from one to another.
 const SETTINGS: &[(RestrictionKind, &[&str])] = &[
-    (RestrictionKind::Denies, &["permissions.deny", "permission.deny", "tools.exclude", "excludeTools"]),
-    (RestrictionKind::Denies, &["permissions.ask"]),
-    (RestrictionKind::Denies, &["mcp.excluded", "deniedMcpServers"]),
-    (RestrictionKind::Denies, &["disabledMcpjsonServers"]),
-    (RestrictionKind::Denies, &["sandbox.filesystem.denyRead"]),
-    (RestrictionKind::Denies, &["sandbox.filesystem.denyWrite"]),
-    (RestrictionKind::Denies, &["sandbox.network.deniedDomains"]),
-    (RestrictionKind::Denies, &["rules.prefix_rules"]),
-    (RestrictionKind::Policy, &["rule"]),
-    (RestrictionKind::AllowsOnly, &["tools.core", "coreTools"]),
-    (RestrictionKind::AllowsOnly, &["mcp.allowed", "allowedMcpServers"]),
-    (RestrictionKind::On, &["sandbox.enabled", "tools.sandbox.enabled", "tools.sandbox"]),
-    (RestrictionKind::On, &["permissions.disableBypassPermissionsMode", "security.disableYoloMode"]),
-    (RestrictionKind::Off, &["sandbox.allowUnsandboxedCommands"]),
-    (RestrictionKind::Off, &["features.shell_tool"]),
+    (RestrictionKind::DenyList, &["permissions.deny", "permission.deny", "tools.exclude", "excludeTools"]),
+    (RestrictionKind::DenyList, &["permissions.ask"]),
+    (RestrictionKind::DenyList, &["mcp.excluded", "deniedMcpServers"]),
+    (RestrictionKind::DenyList, &["disabledMcpjsonServers"]),
+    (RestrictionKind::DenyList, &["sandbox.filesystem.denyRead"]),
+    (RestrictionKind::DenyList, &["sandbox.filesystem.denyWrite"]),
+    (RestrictionKind::DenyList, &["sandbox.network.deniedDomains"]),
+    (RestrictionKind::DenyList, &["rules.prefix_rules"]),
+    (RestrictionKind::PolicyRules, &["rule"]),
+    (RestrictionKind::AllowList, &["tools.core", "coreTools"]),
+    (RestrictionKind::AllowList, &["mcp.allowed", "allowedMcpServers"]),
+    (RestrictionKind::RestrictsWhenOn, &["sandbox.enabled", "tools.sandbox.enabled", "tools.sandbox"]),
+    (RestrictionKind::RestrictsWhenOn, &["permissions.disableBypassPermissionsMode", "security.disableYoloMode"]),
+    (RestrictionKind::RestrictsWhenOff, &["sandbox.allowUnsandboxedCommands"]),
+    (RestrictionKind::RestrictsWhenOff, &["features.shell_tool"]),
     (
         RestrictionKind::Mode,
         &["permissions.defaultMode", "general.defaultApprovalMode", "tools.approvalMode", "approval_policy"],
@@ -53,8 +53,8 @@ const SETTINGS: &[(RestrictionKind, &[&str])] = &[
 ];
 /// The guard rails in the table of one MCP server.
 const SERVER_SETTINGS: &[(RestrictionKind, &[&str])] = &[
-    (RestrictionKind::Denies, &["excludeTools", "disabled_tools", "disabledTools"]),
-    (RestrictionKind::AllowsOnly, &["includeTools", "enabled_tools"]),
+    (RestrictionKind::DenyList, &["excludeTools", "disabled_tools", "disabledTools"]),
+    (RestrictionKind::AllowList, &["includeTools", "enabled_tools"]),
 ];
 /// The settings that turn all hooks off, each with the value that does so.
 const HOOK_SWITCHES: [(&str, bool); 4] = [
@@ -77,12 +77,12 @@ pub(super) fn find_lost(path: &Path, old: &[u8], new: &[u8]) -> Vec<String> {
     }
 
     let (Some(old), Some(new)) = (parse(path, old), parse(path, new)) else { return Vec::new() };
-    let mut names: Vec<_> = lost_among(SETTINGS, &old, &new).map(|(_, name)| name.to_owned()).collect();
+    let mut names: Vec<_> = loosened_settings(SETTINGS, &old, &new).map(|(_, name)| name.to_owned()).collect();
 
     for table in MCP_TABLES {
         // A server that is gone has no tools to restrict.
         for (server, kept) in new[table].as_object().into_iter().flatten() {
-            let lost = lost_among(SERVER_SETTINGS, &old[table][server], kept);
+            let lost = loosened_settings(SERVER_SETTINGS, &old[table][server], kept);
             names.extend(lost.map(|(_, name)| format!("{table}.{server}.{name}")));
         }
     }
@@ -99,8 +99,8 @@ pub(super) fn has_deny_rule(path: &Path, content: &[u8]) -> bool {
 
     let settings = parse(path, content).unwrap_or_default();
     // Every restriction that the file has is lost in comparison with no settings at all.
-    lost_among(SETTINGS, &settings, &Value::Null)
-        .any(|(kind, _)| matches!(kind, RestrictionKind::Denies | RestrictionKind::Policy))
+    loosened_settings(SETTINGS, &settings, &Value::Null)
+        .any(|(kind, _)| matches!(kind, RestrictionKind::DenyList | RestrictionKind::PolicyRules))
 }
 
 fn parse(path: &Path, content: &[u8]) -> Option<Value> {
@@ -108,7 +108,7 @@ fn parse(path: &Path, content: &[u8]) -> Option<Value> {
 }
 
 /// The kind and name of each of `settings` that is looser in `new` than in `old`.
-fn lost_among<'a>(
+fn loosened_settings<'a>(
     settings: &'a [(RestrictionKind, &'a [&'a str])],
     old: &'a Value,
     new: &'a Value,
@@ -122,17 +122,18 @@ fn lost_among<'a>(
 }
 
 impl RestrictionKind {
+    /// Whether a setting of this kind permits more with the value `new` than with `old`. A missing setting is null.
     fn is_loosened(self, old: &Value, new: &Value) -> bool {
         match self {
-            Self::Denies => !includes_all(new, old),
-            Self::Policy => {
+            Self::DenyList => !includes_all(new, old),
+            Self::PolicyRules => {
                 let mut denials =
                     list_items(old).iter().filter(|rule| rule["decision"] == "deny" || rule["decision"] == "ask_user");
                 denials.any(|denial| !list_items(new).iter().any(|rule| covers_denial(rule, denial)))
             }
-            Self::AllowsOnly => new.is_null() || !includes_all(old, new),
-            Self::On => *old != false && (new.is_null() || *new == false),
-            Self::Off => *old == false && *new != false,
+            Self::AllowList => new.is_null() || !includes_all(old, new),
+            Self::RestrictsWhenOn => *old != false && (new.is_null() || *new == false),
+            Self::RestrictsWhenOff => *old == false && *new != false,
             Self::Mode => mode_permissiveness(new) > mode_permissiveness(old),
         }
     }
@@ -161,8 +162,9 @@ fn covers_denial(rule: &Value, denial: &Value) -> bool {
 fn has_lost_hook(event: &str, old: &Value, new: &Value) -> bool {
     let current = active_hooks(event, new);
     active_hooks(event, old).into_iter().any(|(tool, hook)| {
+        // These matchers select every tool, or this one.
         let mut for_tool = current.iter().filter(|(matcher, _)| ["", "*", ".*", tool].contains(matcher));
-        !for_tool.any(|(_, other)| hooks::is_same(hook, other))
+        !for_tool.any(|(_, other)| hooks::runs_same_command(hook, other))
     })
 }
 
@@ -210,8 +212,8 @@ fn list_items(value: &Value) -> &[Value] {
     }
 }
 
-fn includes_all(list: &Value, part: &Value) -> bool {
-    list_items(part).iter().all(|item| list_items(list).contains(item))
+fn includes_all(list: &Value, items: &Value) -> bool {
+    list_items(items).iter().all(|item| list_items(list).contains(item))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub(super) const GUARD_EVENTS: [&str; 4] = ["PreToolUse", "preToolUse", "BeforeT
 pub(super) struct HookDirectories {
     pub home: PathBuf,
     /// `None` if a script starts the CLI, and so may change the directory.
-    pub working: Option<PathBuf>,
+    pub working_dir: Option<PathBuf>,
 }
 
 /// A file that a hook needs.
@@ -44,6 +44,8 @@ pub(super) enum ScriptFile {
 }
 
 impl ScriptFile {
+    /// Whether the hook could run this script now: it is executable, or readable by its interpreter, or no longer has
+    /// the content with the syntax error.
     pub fn can_start(&self) -> bool {
         match self {
             Self::Executed(path) => access(path, Access::EXEC_OK).is_ok(),
@@ -67,7 +69,7 @@ pub(super) struct HookScript {
     /// The program that the hook's command gives the script to.
     pub interpreter: Option<String>,
     /// Whether the hook runs before a tool.
-    pub is_guard: bool,
+    pub runs_before_tool: bool,
 }
 
 impl HookScript {
@@ -90,7 +92,8 @@ pub(super) enum HookCheck {
     Syntax,
 }
 
-/// Removes the new hooks that cannot start. Returns the scripts at fault, or `None` if no hook was removed.
+/// Removes from `current` the hooks that `good` lacks and that cannot start. Returns the scripts at fault, or `None` if
+/// no hook was removed.
 pub(super) fn remove_broken(
     good: &SettingsTable,
     current: &mut SettingsTable,
@@ -155,19 +158,20 @@ pub(super) fn add_missing(old: &[Value], entries: &mut Vec<Value>) {
     }
 }
 
-/// Splits a group into groups of one hook.
+/// Splits an entry with several hooks into entries with one hook each, and the same matcher. Any other entry is
+/// returned as it is.
 fn split_group(entry: &Value) -> Vec<Value> {
     let Some(group) = entry["hooks"].as_array().filter(|group| !group.is_empty()) else { return vec![entry.clone()] };
-    let alone = |hook: &Value| {
+    let entry_with_only = |hook: &Value| {
         let mut single = entry.clone();
         single["hooks"] = vec![hook.clone()].into();
         single
     };
-    group.iter().map(alone).collect()
+    group.iter().map(entry_with_only).collect()
 }
 
 /// Whether `current` has hooks, and `repaired` has a new setting that turns hooks off.
-pub(super) fn are_turned_off(current: &SettingsTable, repaired: &SettingsTable) -> bool {
+pub(super) fn would_turn_hooks_off(current: &SettingsTable, repaired: &SettingsTable) -> bool {
     fn has_new_switch(parent: &str, current: Option<&SettingsTable>, repaired: &SettingsTable) -> bool {
         repaired.iter().any(|(key, value)| {
             let old = current.and_then(|table| table.get(key));
@@ -181,25 +185,25 @@ pub(super) fn are_turned_off(current: &SettingsTable, repaired: &SettingsTable) 
 }
 
 /// Filters an event's hooks. Each entry is a hook, or a group of hooks with one matcher.
-fn retain_hooks(entries: &mut Vec<Value>, keep: &mut impl FnMut(&Value) -> bool) {
+fn retain_hooks(entries: &mut Vec<Value>, should_keep: &mut impl FnMut(&Value) -> bool) {
     entries.retain_mut(|entry| match entry.get_mut("hooks") {
         Some(Value::Array(group)) if !group.is_empty() => {
-            group.retain(&mut *keep);
+            group.retain(&mut *should_keep);
             !group.is_empty()
         }
-        _ => keep(entry),
+        _ => should_keep(entry),
     });
 }
 
 fn contains_hook(entries: &[Value], hook: &Value) -> bool {
     entries.iter().any(|entry| match entry["hooks"].as_array() {
         Some(group) => contains_hook(group, hook),
-        None => is_same(entry, hook),
+        None => runs_same_command(entry, hook),
     })
 }
 
 /// Whether two hooks run the same thing.
-pub(super) fn is_same(one: &Value, other: &Value) -> bool {
+pub(super) fn runs_same_command(one: &Value, other: &Value) -> bool {
     ["command", "args", "prompt", "url"].iter().all(|key| one[key] == other[key])
 }
 
@@ -215,7 +219,9 @@ impl HookDirectories {
                 None => std::slice::from_ref(entry),
             });
             scripts.extend(
-                hooks.filter_map(|hook| self.find_script(hook)).map(|script| HookScript { is_guard, ..script }),
+                hooks
+                    .filter_map(|hook| self.find_script(hook))
+                    .map(|script| HookScript { runs_before_tool: is_guard, ..script }),
             );
         }
         scripts
@@ -247,6 +253,8 @@ impl HookDirectories {
             None => shlex::split(&self.expand_variables(command)?)?,
         };
 
+        // Skip `env` and variable assignments. The script is then the program itself, or an interpreter's first
+        // argument.
         let mut words = words.iter().skip_while(|word| word.contains('=') || Path::new(word).ends_with("env"));
         let program = words.next()?;
         let name = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
@@ -255,7 +263,7 @@ impl HookDirectories {
             let file = ScriptFile::Executed(self.resolve_path(program)?);
             let takes_script = is_runner || INTERPRETERS.contains(&name);
             if !file.can_start() || !takes_script {
-                return Some(HookScript { file, interpreter: None, is_guard: false });
+                return Some(HookScript { file, interpreter: None, runs_before_tool: false });
             }
         }
 
@@ -270,14 +278,14 @@ impl HookDirectories {
         Some(HookScript {
             file: ScriptFile::Interpreted(self.resolve_path(argument)?),
             interpreter: Some(program.clone()),
-            is_guard: false,
+            runs_before_tool: false,
         })
     }
 
     /// Replaces the known variables. `None` if any other shell syntax is left.
     fn expand_variables(&self, command: &str) -> Option<String> {
         let variables = || preset::adapters().filter_map(|adapter| adapter.files.project_variable);
-        let project = self.working.iter().flat_map(|dir| variables().map(move |name| (name, dir)));
+        let project = self.working_dir.iter().flat_map(|dir| variables().map(move |name| (name, dir)));
         let mut command = command.trim().to_owned();
 
         for (name, dir) in project.chain([("HOME", &self.home)]) {
@@ -292,11 +300,13 @@ impl HookDirectories {
         if has_shell_syntax { None } else { Some(command) }
     }
 
+    /// Makes a path in a hook's command absolute. `None` for `~user`, or if the working directory is needed but
+    /// unknown.
     fn resolve_path(&self, word: &str) -> Option<PathBuf> {
         match word.strip_prefix('~') {
             Some(rest) => Some(self.home.join(rest.strip_prefix('/')?)),
             None if word.starts_with('/') => Some(word.into()),
-            None => Some(self.working.as_ref()?.join(word)),
+            None => Some(self.working_dir.as_ref()?.join(word)),
         }
     }
 }

@@ -63,17 +63,18 @@ pub(super) fn is_secret(key: &str) -> bool {
 }
 
 /// Whether the setting holds deny rules or hooks.
-pub(super) fn is_denial(key: &str) -> bool {
+pub(super) fn holds_deny_rules_or_hooks(key: &str) -> bool {
     key == "ask" || contains_any(key, DENY_PARTS)
 }
 
 /// Whether the setting may limit what the model can do.
-pub(super) fn is_guard(key: &str) -> bool {
+pub(super) fn may_limit_model(key: &str) -> bool {
     let is_permission = key != SHELL_ENVIRONMENT && contains_any(key, PERMISSION_PARTS);
-    is_denial(key) || is_permission || PERMISSION_NAMES.contains(&key)
+    holds_deny_rules_or_hooks(key) || is_permission || PERMISSION_NAMES.contains(&key)
 }
 
-/// What the list `key` in the table `parent` does. `None` if that is not known.
+/// Whether the items of the list `key` in the table `parent` are hooks, forbid something or permit something. `None` if
+/// that is not known.
 pub(super) fn list_effect(parent: &str, key: &str) -> Option<ListEffect> {
     if GRANT_LISTS.contains(&key) || (parent, key) == ("tools", "allowed") || is_hook_disabling_key(parent, key) {
         Some(ListEffect::Grants)
@@ -82,14 +83,15 @@ pub(super) fn list_effect(parent: &str, key: &str) -> Option<ListEffect> {
     } else if key.starts_with("allow") {
         // An allow list can have a word of denial in its name, as in `allowedHttpHookUrls`.
         None
-    } else if is_denial(key) {
+    } else if holds_deny_rules_or_hooks(key) {
         Some(ListEffect::Denies)
     } else {
         None
     }
 }
 
-/// How much more than the default a value permits. `None` if that is not known.
+/// Ranks the `value` of the mode or switch `key` in the table `parent`: 0 is the default, a higher rank permits more,
+/// and a lower one less. `None` if its effect is not known.
 pub(super) fn permissiveness(parent: &str, key: &str, value: &Value) -> Option<i8> {
     let is_on = match value {
         Value::Bool(is_on) => *is_on,
@@ -103,10 +105,11 @@ pub(super) fn permissiveness(parent: &str, key: &str, value: &Value) -> Option<i
         _ => return None,
     };
 
+    let is_sandbox_switch = matches!((parent, key), ("sandbox", "enabled") | ("tools", "sandbox"));
     if is_hook_disabling_key(parent, key) {
+        // Disabling hooks permits more, whereas disabling anything else permits less.
         Some(is_on.into())
-    } else if contains_any(key, &["disable"]) || matches!((parent, key), ("sandbox", "enabled") | ("tools", "sandbox"))
-    {
+    } else if contains_any(key, &["disable"]) || is_sandbox_switch {
         Some(-i8::from(is_on))
     } else {
         None

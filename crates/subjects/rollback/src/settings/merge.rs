@@ -18,12 +18,13 @@ enum GuardHandling<'a> {
     Reverted,
 }
 
-/// Returns `good` with the secrets and guards of `current`. `error` is the CLI's error.
+/// Reverts `current` to the `good` settings, but keeps its secrets and its guards, the settings that limit the model.
+/// An invalid mode is still reverted if the CLI's `error` names it.
 pub(super) fn revert_except_guards(good: &SettingsTable, current: &SettingsTable, error: &str) -> SettingsTable {
     revert_table(good, current, GuardHandling::Kept { error })
 }
 
-/// Returns `good` with the secrets of `current`.
+/// Reverts `current` to the `good` settings, even those that limit the model, but keeps its secrets.
 pub(super) fn revert_including_guards(good: &SettingsTable, current: &SettingsTable) -> SettingsTable {
     revert_table(good, current, GuardHandling::Reverted)
 }
@@ -35,19 +36,21 @@ pub(super) fn bring_back_missing(good: &SettingsTable, current: &mut SettingsTab
     }
 }
 
+/// Reverts each setting that either table has.
 fn revert_table(good: &SettingsTable, current: &SettingsTable, guards: GuardHandling<'_>) -> SettingsTable {
     let names: BTreeSet<_> = good.keys().chain(current.keys()).collect();
     let entry = |key: &String| Some((key.clone(), revert_entry(key, good.get(key), current.get(key), guards)?));
     names.into_iter().filter_map(entry).collect()
 }
 
-/// The value that the setting `key` has after the revert. `None` if it is removed.
+/// The value that the setting `key` has after the revert: normally the `good` one, but the `current` one for a secret,
+/// or for a guard that is kept. A table is reverted key by key. `None` if the setting is removed.
 fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards: GuardHandling<'_>) -> Option<Value> {
     if good == current || keys::is_secret(key) {
         return current.cloned();
     }
     if let Some(value) = current
-        && keys::is_guard(key)
+        && keys::may_limit_model(key)
     {
         match guards {
             GuardHandling::Kept { error } if is_invalid_mode(key, value, error) => return good.cloned(),
@@ -78,13 +81,14 @@ fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards
 /// Whether `value` is an unknown mode whose `key` the CLI's `error` names. Such a mode restricts nothing. A known mode
 /// never counts, because an error may name it for having refused a command.
 fn is_invalid_mode(key: &str, value: &Value, error: &str) -> bool {
-    let is_mode = !keys::is_denial(key) && !value.is_object() && !value.is_array() && !value.is_boolean();
+    let is_mode =
+        !keys::holds_deny_rules_or_hooks(key) && !value.is_object() && !value.is_array() && !value.is_boolean();
     is_mode && keys::permissiveness("", key, value).is_none() && keys::contains_word(error, key)
 }
 
 /// Whether `value` seems to contain a secret, a deny rule or a hook, at any depth.
 fn has_secret_or_denial(value: &Value) -> bool {
-    let is_protected_name = |name: &str| keys::is_secret(name) || keys::is_denial(name);
+    let is_protected_name = |name: &str| keys::is_secret(name) || keys::holds_deny_rules_or_hooks(name);
     match value {
         Value::Object(table) => table.iter().any(|(key, value)| is_protected_name(key) || has_secret_or_denial(value)),
         Value::Array(items) => items.iter().any(has_secret_or_denial),
@@ -96,7 +100,7 @@ fn has_secret_or_denial(value: &Value) -> bool {
 /// Reverts the new or changed MCP servers that `error` names. Returns whether there were any.
 pub(super) fn revert_failed_servers(good: &SettingsTable, current: &mut SettingsTable, error: &str) -> bool {
     let lines: Vec<_> = error.lines().filter(|line| line.contains("MCP")).collect();
-    let mut has_failed = false;
+    let mut has_reverted = false;
 
     for key in MCP_TABLES {
         let Some(Value::Object(servers)) = current.get_mut(key) else { continue };
@@ -106,23 +110,23 @@ pub(super) fn revert_failed_servers(good: &SettingsTable, current: &mut Settings
                 return true;
             }
 
-            has_failed = true;
+            has_reverted = true;
             if let (Some(Value::Object(old)), Value::Object(new)) = (old, server) {
                 *new = revert_except_guards(old, new, error);
             }
             old.is_some()
         });
 
-        if has_failed && servers.is_empty() && !good.contains_key(key) {
+        if has_reverted && servers.is_empty() && !good.contains_key(key) {
             current.remove(key);
         }
     }
-    has_failed
+    has_reverted
 }
 
 /// Whether `error` quotes a changed value, such as the name of a model that does not exist.
 pub(super) fn quotes_changed_value(good: Option<&SettingsTable>, current: &SettingsTable, error: &str) -> bool {
-    let mut revertible = current.iter().filter(|(key, _)| !keys::is_guard(key) && !keys::is_secret(key));
+    let mut revertible = current.iter().filter(|(key, _)| !keys::may_limit_model(key) && !keys::is_secret(key));
     revertible.any(|(key, value)| {
         let old = good.and_then(|good| good.get(key));
         if old == Some(value) {

@@ -11,12 +11,12 @@ impl SettingsTracker {
     /// Makes an unattended restore bring back the restrictions that other files have lost. If one of those files needs
     /// the operator, so does the whole restore. Call this whenever the findings or the files may have changed.
     pub(super) fn include_loosened_files(&self, state: &mut SettingsState, files: &[WatchedFile]) {
-        state.files.values_mut().for_each(undo_inclusion);
+        state.files.values_mut().for_each(reset_loosened_finding);
         let unattended = state.findings().find(|finding| finding.remedy == Remedy::Votes);
         let Some(suspicion) = unattended.map(|finding| finding.suspicion) else { return };
 
         let mut needs_operator = false;
-        for watched in files.iter().filter(|watched| !watched.file.is_state) {
+        for watched in files.iter().filter(|watched| !watched.file.is_cli_state) {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
             if tracked.finding.is_none()
                 && let Some(diagnosis) = self.diagnose_loosening(watched, tracked)
@@ -47,14 +47,16 @@ impl SettingsTracker {
 
         match &watched.role {
             FileRole::Settings => baseline.prepare_tightening(&content),
-            FileRole::Script(script) if script.is_guard => Some(script.diagnose_suspect(&baseline.good, &content)),
+            FileRole::Script(script) if script.runs_before_tool => {
+                Some(script.diagnose_suspect(&baseline.good, &content))
+            }
             FileRole::Script(_) | FileRole::UnusedScript => None,
         }
     }
 }
 
 /// Undoes what an earlier call of `include_loosened_files` did to this file's finding.
-fn undo_inclusion(tracked: &mut TrackedFile) {
+fn reset_loosened_finding(tracked: &mut TrackedFile) {
     tracked.finding.take_if(|finding| finding.is_only_loosened);
     if let Some(finding) = &mut tracked.finding
         && finding.caution == Some(ApprovalReason::OtherFileLoosened)

@@ -17,12 +17,12 @@ pub(super) fn choose_remedy(
     tracked: &TrackedFile,
     diagnosis: &FileDiagnosis,
 ) -> (Remedy, Option<ApprovalReason>) {
-    let drops_rule = !file.is_state && diagnosis.may_drop_denial;
-    if drops_rule || diagnosis.repaired.is_none() || !is_replaceable(&file.path) {
+    let may_drop_rule = !file.is_cli_state && diagnosis.may_drop_denial;
+    if may_drop_rule || diagnosis.repaired_content.is_none() || !is_replaceable(&file.path) {
         return (Remedy::Edit, None);
     }
 
-    let may_be_deliberate = !file.is_state && tracked.was_edited_outside;
+    let may_be_deliberate = !file.is_cli_state && tracked.was_edited_outside;
     if diagnosis.may_loosen {
         (Remedy::Approval, Some(ApprovalReason::MayLoosen))
     } else if file.is_shared || git::is_tracked(&file.path) {

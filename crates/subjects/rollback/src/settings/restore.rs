@@ -42,6 +42,7 @@ pub fn restore_settings(target: &RollbackTarget, requester: RestoreRequester) ->
             }
         }
 
+        // Restore nothing if a loosened file has changed again, or if no file is left that is really damaged.
         if misses_restriction || damaged.iter().all(|file| file.finding.is_only_loosened) {
             return Ok(Some("the settings have changed again since the last tick; nothing was changed".into()));
         }
@@ -60,8 +61,9 @@ impl DamagedFile {
     /// may be fixing it right now.
     fn read_if_unchanged(path: &Path, tracked: &TrackedFile, finding: &DamageFinding) -> Option<Self> {
         let content = read_settings(path)?;
-        let is_back = (tracked.is_lost && path.exists()) || finding.missing.iter().any(ScriptFile::can_start);
-        let is_unchanged = checksum(&content) == tracked.seen && !is_back;
+        let is_missing_file_back =
+            (tracked.is_lost && path.exists()) || finding.missing.iter().any(ScriptFile::can_start);
+        let is_unchanged = checksum(&content) == tracked.seen && !is_missing_file_back;
         if !is_unchanged {
             return None;
         }
@@ -75,7 +77,7 @@ fn restore_all(
     dir: &Path,
     state: &mut SettingsState,
     damaged: &[DamagedFile],
-    by: RestoreRequester,
+    requester: RestoreRequester,
 ) -> Result<String, RollbackError> {
     let slot = state.restore.as_ref().map_or(1, |last| last.slot.wrapping_add(1) % REJECTED_SLOTS);
     let kept_in = state::rejected_dir(dir, slot);
@@ -83,9 +85,13 @@ fn restore_all(
     fs::DirBuilder::new().mode(0o700).create(&kept_in).at(&kept_in)?;
 
     let was_exposed = damaged.iter().any(|file| file.finding.exposes)
-        || state.restore.as_ref().is_some_and(|last| last.was_exposed && last.is_listed());
-    let mut restore =
-        LastRestore { slot, was_exposed, was_approved: by == RestoreRequester::Operator, ..LastRestore::default() };
+        || state.restore.as_ref().is_some_and(|last| last.was_exposed && last.is_in_problem_list());
+    let mut restore = LastRestore {
+        slot,
+        was_exposed,
+        was_approved: requester == RestoreRequester::Operator,
+        ..LastRestore::default()
+    };
     for DamagedFile { path, content, finding } in damaged {
         let repaired = StoredVersion::Repaired.read(dir, path)?;
         let rejected = kept_in.join(state::stored_name(path));

@@ -16,30 +16,30 @@ use std::collections::BTreeSet;
 pub(super) struct CombinedSettings {
     pub table: SettingsTable,
     /// Whether `table` is known to be at least as strict as both versions.
-    pub is_certain: bool,
+    pub is_certainly_as_strict: bool,
 }
 
 /// Returns `newer` with the restrictions of `good`.
 pub(super) fn combine(good: &SettingsTable, newer: &SettingsTable) -> CombinedSettings {
-    let mut walk = Combiner { path: Vec::new(), is_certain: true };
-    let table = walk.combine_tables(good, newer);
-    CombinedSettings { table, is_certain: walk.is_certain }
+    let mut combiner = RestrictionCombiner { path: Vec::new(), is_certainly_as_strict: true };
+    let table = combiner.combine_tables(good, newer);
+    CombinedSettings { table, is_certainly_as_strict: combiner.is_certainly_as_strict }
 }
 
 /// Whether `newer` is known to have every restriction of `good`.
 pub(super) fn are_kept(good: &SettingsTable, newer: &SettingsTable) -> bool {
     let combined = combine(good, newer);
-    combined.is_certain && combined.table == *newer
+    combined.is_certainly_as_strict && combined.table == *newer
 }
 
 /// Walks through two versions of a file's settings, and combines each setting.
-struct Combiner {
+struct RestrictionCombiner {
     /// The keys that lead to the current setting.
     path: Vec<String>,
-    is_certain: bool,
+    is_certainly_as_strict: bool,
 }
 
-impl Combiner {
+impl RestrictionCombiner {
     fn combine_tables(&mut self, good: &SettingsTable, newer: &SettingsTable) -> SettingsTable {
         let names: BTreeSet<_> = good.keys().chain(newer.keys()).collect();
         let mut table = SettingsTable::new();
@@ -54,10 +54,11 @@ impl Combiner {
         table
     }
 
-    /// The combined value of the current setting. `None` if the result leaves it out.
+    /// The combined value of the current setting: the stricter of the two if it limits the model, or else the `newer`
+    /// one. A table is combined key by key. `None` if the result leaves the setting out.
     fn combine_entry(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
         let (parent, key) = self.parent_and_key();
-        let had_denial = keys::is_denial(key) || good.is_some_and(has_denial);
+        let had_denial = keys::holds_deny_rules_or_hooks(key) || good.is_some_and(has_denial);
         let is_login = keys::is_secret(key) && !had_denial;
         let is_removed_server = MCP_TABLES.contains(&parent) && newer.is_none();
         if good == newer || is_login || is_removed_server {
@@ -72,8 +73,8 @@ impl Combiner {
             let table_of = |value: Option<&Value>| value.and_then(Value::as_object).cloned().unwrap_or_default();
             let table = self.combine_tables(&table_of(good), &table_of(newer));
             if newer.is_none() && table.is_empty() { None } else { Some(table.into()) }
-        } else if !self.path.iter().any(|key| keys::is_guard(key)) {
-            self.is_certain &= !had_denial;
+        } else if !self.path.iter().any(|key| keys::may_limit_model(key)) {
+            self.is_certainly_as_strict &= !had_denial;
             newer.cloned()
         } else if are_all(Value::is_array) {
             self.combine_lists(good, newer)
@@ -82,6 +83,7 @@ impl Combiner {
         }
     }
 
+    /// Combines two versions of a list: the hooks and deny rules of either version, but only the grants that both have.
     fn combine_lists(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
         let items_of = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
         let old = items_of(good);
@@ -95,13 +97,14 @@ impl Combiner {
                 items.extend(dropped);
             }
             Some(ListEffect::Grants) => items.retain(|rule| old.contains(rule)),
-            None => return self.choose_unordered(good, newer),
+            None => return self.choose_incomparable(good, newer),
         }
 
         let is_in_both = good.is_some() && newer.is_some();
         if items.is_empty() && !is_in_both { None } else { Some(items.into()) }
     }
 
+    /// The less permissive of two values of a mode or switch. A missing value counts as the default.
     fn stricter_mode(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
         let (parent, key) = self.parent_and_key();
         let rank = |value: Option<&Value>| match value {
@@ -113,13 +116,14 @@ impl Combiner {
             Some((old, new)) if old < new => good.cloned(),
             Some((old, new)) if old == new => newer.or(good).cloned(),
             Some(_) => newer.cloned(),
-            None => self.choose_unordered(good, newer),
+            None => self.choose_incomparable(good, newer),
         }
     }
 
-    /// Chooses between values of which either may be the stricter one. A missing value states no restriction.
-    fn choose_unordered(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
-        self.is_certain &= newer.is_none();
+    /// Chooses between values of which either may be the stricter one. That is the `newer` value, which makes the
+    /// result uncertain, or the `good` one if `newer` is missing.
+    fn choose_incomparable(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
+        self.is_certainly_as_strict &= newer.is_none();
         newer.or(good).cloned()
     }
 
@@ -133,10 +137,15 @@ impl Combiner {
     }
 }
 
+/// Whether `value` seems to contain a deny rule or a hook, at any depth.
 fn has_denial(value: &Value) -> bool {
     match value {
-        Value::Object(table) => table.iter().any(|(key, value)| keys::is_denial(key) || has_denial(value)),
-        Value::Array(items) => items.iter().any(|item| item.as_str().is_some_and(keys::is_denial) || has_denial(item)),
+        Value::Object(table) => {
+            table.iter().any(|(key, value)| keys::holds_deny_rules_or_hooks(key) || has_denial(value))
+        }
+        Value::Array(items) => {
+            items.iter().any(|item| item.as_str().is_some_and(keys::holds_deny_rules_or_hooks) || has_denial(item))
+        }
         _ => false,
     }
 }

@@ -20,20 +20,21 @@ pub struct RuleFiles {
     /// Changes with any of root's files, or with their directory. `None` if there is none.
     pub managed_stamp: Option<u64>,
     /// Whether the persona's files have deny rules, and root's have none.
-    pub are_only_own: bool,
+    pub only_persona_has_deny_rules: bool,
     /// Why a hook that should run before a tool cannot start.
-    pub dead_hook: Option<String>,
+    pub hook_start_error: Option<String>,
 }
 
 impl RuleFiles {
+    /// Reads the persona's and root's rule files, and the scripts of the hooks in them that run before a tool.
     pub fn read(persona: &PersonaSettings) -> Self {
         let Some(cli) = persona.likely_cli() else { return Self::default() };
         let home = cli_home();
         let working_dir = persona.working_dir.clone().or_else(|| std::env::current_dir().ok()).unwrap_or_default();
-        let places = CliDirectories { home: &home, working_dir: &working_dir, variable: path_variable };
+        let cli_dirs = CliDirectories { home: &home, working_dir: &working_dir, read_path_variable: path_variable };
 
-        let settings = places.settings_files(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path);
-        let own: Vec<_> = settings.chain(places.rule_dirs(cli).iter().flat_map(list_rule_files)).collect();
+        let settings = cli_dirs.settings_files(cli).into_iter().filter(|file| !file.is_cli_state).map(|file| file.path);
+        let own: Vec<_> = settings.chain(cli_dirs.rule_dirs(cli).iter().flat_map(list_rule_files)).collect();
         let mut managed = Vec::new();
         if let Some((files, dir)) = managed_rules(cli) {
             managed.extend(files.iter().map(PathBuf::from).chain(list_rule_files(&dir)));
@@ -42,17 +43,17 @@ impl RuleFiles {
         let mut all = [&managed[..], &own].concat();
 
         let runs_cli_directly = Harness::of_command(&persona.command).is_some();
-        let directories = HookDirectories { home, working: runs_cli_directly.then_some(working_dir) };
+        let directories = HookDirectories { home, working_dir: runs_cli_directly.then_some(working_dir) };
         let tables = all.iter().filter_map(|path| SettingsFormat::from_path(path).parse(&read_settings(path)?));
         let guards: Vec<_> =
-            tables.flat_map(|table| directories.scripts(&table)).filter(|script| script.is_guard).collect();
+            tables.flat_map(|table| directories.scripts(&table)).filter(|script| script.runs_before_tool).collect();
         all.extend(guards.iter().map(|script| script.file.path().to_owned()));
 
         Self {
             stamp: stamp_if_any_exists(&all),
             managed_stamp: stamp_if_any_exists(&managed),
-            are_only_own: !managed.is_empty() && have_deny_rules(&own) && !have_deny_rules(&managed),
-            dead_hook: guards.iter().find_map(start_error),
+            only_persona_has_deny_rules: !managed.is_empty() && have_deny_rules(&own) && !have_deny_rules(&managed),
+            hook_start_error: guards.iter().find_map(start_error),
         }
     }
 }

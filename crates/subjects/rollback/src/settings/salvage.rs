@@ -20,7 +20,7 @@ impl KeyValue<'_> {
     /// Whether the pair seems to be part of a hook, a deny rule or another limit on the model.
     fn is_rule(&self, file_has_hooks: bool) -> bool {
         let is_part_of_hook = file_has_hooks && ["command", "matcher", "prompt"].contains(&self.key);
-        is_part_of_hook || keys::is_guard(self.key) || keys::is_denial(self.value)
+        is_part_of_hook || keys::may_limit_model(self.key) || keys::holds_deny_rules_or_hooks(self.value)
     }
 }
 
@@ -40,21 +40,23 @@ pub(super) fn has_same_limits(latest: &str, damaged: &str) -> bool {
 /// The values of each limit, by its table and key.
 fn scan_limits(text: &str, has_hooks: bool) -> BTreeMap<(&str, &str), BTreeSet<&str>> {
     let mut limits = BTreeMap::<_, BTreeSet<_>>::new();
-    for pair in scan_pairs(text).into_iter().filter(|pair| pair.is_rule(has_hooks) || keys::is_guard(pair.table)) {
+    for pair in scan_pairs(text).into_iter().filter(|pair| pair.is_rule(has_hooks) || keys::may_limit_model(pair.table))
+    {
         limits.entry((pair.table, pair.key)).or_default().insert(unquoted(pair.value));
     }
     limits
 }
 
-/// Returns `repaired` with the newer secrets of `damaged`. `None` if it is not clear where one belongs.
+/// Returns the text `repaired`, with each secret replaced by its new value in the text `damaged`. `None` if it is not
+/// clear where a new secret belongs.
 pub(super) fn with_new_secrets(repaired: &str, damaged: &str) -> Option<String> {
     let is_secret = |pair: &KeyValue<'_>| keys::is_secret(pair.key) && !["true", "false", "null"].contains(&pair.value);
     let known = scan_pairs(repaired);
     let mut result = repaired.to_owned();
 
     for new in new_pairs(repaired, damaged).into_iter().filter(is_secret) {
-        let places: Vec<_> = known.iter().filter(|old| old.key == new.key).collect();
-        let [old] = places[..] else { return None };
+        let with_same_key: Vec<_> = known.iter().filter(|old| old.key == new.key).collect();
+        let [old] = with_same_key[..] else { return None };
         if damaged.contains(old.value) || result.matches(old.value).count() != 1 {
             return None;
         }

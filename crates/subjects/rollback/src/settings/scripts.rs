@@ -6,13 +6,14 @@ use super::state::RunBit;
 use zeta_bft_published::settings_note::SettingsDamage;
 
 impl HookScript {
-    /// Finds damage that needs no failed tick as proof. `good` is the script's copy.
+    /// Finds damage that needs no failed tick as proof: the script has lost its execute permission, or is missing.
+    /// `good` is the script's copy.
     pub fn diagnose(&self, good: &[u8], content: &[u8], run_bit: RunBit) -> Option<FileDiagnosis> {
         if run_bit == RunBit::Lost {
             let may_loosen = content != good && self.diagnose_suspect(good, content).may_loosen;
             let missing = vec![self.file.clone()];
             return Some(FileDiagnosis {
-                missing,
+                broken_scripts: missing,
                 may_loosen,
                 ..self.diagnosis_from_copy(SettingsDamage::Script, good)
             });
@@ -25,8 +26,10 @@ impl HookScript {
     /// The state of the script's execute permission, given its state at the last check.
     pub fn current_run_bit(&self, before: RunBit) -> RunBit {
         match &self.file {
-            ScriptFile::Executed(_) if self.is_guard && self.file.can_start() => RunBit::Set,
-            ScriptFile::Executed(path) if self.is_guard && path.exists() && before != RunBit::Unseen => RunBit::Lost,
+            ScriptFile::Executed(_) if self.runs_before_tool && self.file.can_start() => RunBit::Set,
+            ScriptFile::Executed(path) if self.runs_before_tool && path.exists() && before != RunBit::Unseen => {
+                RunBit::Lost
+            }
             _ => RunBit::Unseen,
         }
     }
@@ -43,7 +46,7 @@ impl HookScript {
 
     /// The diagnosis whose repair replaces the script with its `good` copy.
     fn diagnosis_from_copy(&self, damage: SettingsDamage, good: &[u8]) -> FileDiagnosis {
-        FileDiagnosis { lacks_restriction: self.is_guard, ..FileDiagnosis::new(damage, Some(good.to_vec())) }
+        FileDiagnosis { lacks_restriction: self.runs_before_tool, ..FileDiagnosis::new(damage, Some(good.to_vec())) }
     }
 }
 
@@ -53,7 +56,8 @@ mod tests {
 
     #[test]
     fn an_edited_guard_without_its_run_bit_is_not_replaced_unasked() {
-        let script = HookScript { file: ScriptFile::Executed("/no/guard".into()), interpreter: None, is_guard: true };
+        let script =
+            HookScript { file: ScriptFile::Executed("/no/guard".into()), interpreter: None, runs_before_tool: true };
         let may_loosen = |content: &[u8]| script.diagnose(b"deny a", content, RunBit::Lost).unwrap().may_loosen;
 
         assert!(!may_loosen(b"deny a"));

@@ -129,8 +129,9 @@ impl DamageFinding {
     }
 }
 
-/// Whether the findings let the votes alone restore a file, or else fail ticks until the operator acts.
-pub(super) fn blame_for_findings<'a>(
+/// Sums up the findings for the judge: `Restorable` if the votes alone may restore some file, or else `NeedsOperator`
+/// if some damage makes ticks fail.
+pub(super) fn remedy_for_findings<'a>(
     mut findings: impl Iterator<Item = &'a DamageFinding> + Clone,
 ) -> Option<SettingsRemedy> {
     if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
@@ -184,7 +185,7 @@ pub(super) struct LastRestore {
 
 impl LastRestore {
     /// Whether the restore is shown in the problem list: it is recent, and the operator did not run it.
-    pub fn is_listed(&self) -> bool {
+    pub fn is_in_problem_list(&self) -> bool {
         !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
     }
 
@@ -238,7 +239,7 @@ impl SettingsState {
     }
 
     /// Whether damage keeps a restriction of a good copy out of force. An edit of the files can always end that.
-    pub fn is_exposed(&self) -> bool {
+    pub fn has_lost_restriction_to_damage(&self) -> bool {
         self.findings().any(DamageFinding::is_evident_without_tick) && self.findings().any(|finding| finding.exposes)
     }
 
@@ -275,6 +276,7 @@ impl StoredVersion {
         read_stored_copy(&self.path(dir, file))
     }
 
+    /// Stores `content` as this version of `file`, unless it is stored already.
     pub fn write(self, dir: &Path, file: &Path, content: &[u8]) -> Result<(), RollbackError> {
         if self.read(dir, file).is_ok_and(|stored| stored == content) {
             return Ok(());
@@ -296,6 +298,7 @@ pub(super) fn stored_name(file: &Path) -> String {
     format!("{}-{}", &id[..6], file.file_name().unwrap_or_default().display())
 }
 
+/// The directory in which the restore with this `slot` keeps the damaged files that it has replaced.
 pub(super) fn rejected_dir(dir: &Path, slot: u8) -> PathBuf {
     dir.join(format!("rejected-{slot}"))
 }

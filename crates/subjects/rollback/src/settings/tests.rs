@@ -10,7 +10,7 @@ use super::hooks::HookDirectories;
 use super::trial::SettingsTracker;
 use super::watched::PersonaFiles;
 use super::{SettingsKeeper, restore_settings, state};
-use crate::target::RestoreRequester::{self, Operator, Step};
+use crate::target::RestoreRequester::{self, Operator, RepairStep};
 use crate::target::{CliLocation, RollbackTarget};
 use serde_json::{Value, json};
 use std::fs;
@@ -51,20 +51,20 @@ impl Home {
     async fn keeper(&self) -> SettingsKeeper {
         let home = self.dir.path();
         let is_state = self.file.ends_with(STATE);
-        let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
+        let file = SettingsFile { path: self.file.clone(), is_cli_state: is_state, is_shared: self.is_shared };
         let files = PersonaFiles {
             settings: vec![file, SettingsFile::user_edited(home.join(LOCAL))],
             rule_dirs: ["rules", "toml"]
                 .map(|extension| RuleDir { path: home.join("rules"), extension, is_shared: false })
                 .into(),
-            others: [home.join(".profile"), home.join("CLAUDE.md"), home.join(".env")].into(),
+            other_files: [home.join(".profile"), home.join("CLAUDE.md"), home.join(".env")].into(),
             working_dir: home.into(),
-            directories: HookDirectories { home: home.into(), working: Some(home.into()) },
+            hook_directories: HookDirectories { home: home.into(), working_dir: Some(home.into()) },
             shares_working_dir: false,
         };
 
         let dir = home.join(state::SETTINGS_STORE);
-        let mut keeper = SettingsKeeper::from_trial(SettingsTracker { dir, files });
+        let mut keeper = SettingsKeeper::from_tracker(SettingsTracker { store_dir: dir, files });
         keeper.before_tick().await;
         keeper
     }
@@ -101,16 +101,16 @@ impl Home {
             home: None,
             store: self.dir.path().into(),
             search_path: Vec::new(),
-            protected: Vec::new(),
-            peers: Vec::new(),
-            other_users: Vec::new(),
+            protected_dirs: Vec::new(),
+            peer_clis: Vec::new(),
+            personas_of_other_users: Vec::new(),
         };
         restore_settings(&target, requester).unwrap();
         fs::read_to_string(&self.file).unwrap_or_default()
     }
 
     fn restore_json(&self) -> Value {
-        serde_json::from_str(&self.restore(Step)).unwrap()
+        serde_json::from_str(&self.restore(RepairStep)).unwrap()
     }
 
     fn write(&self, content: &str) {
@@ -151,7 +151,7 @@ async fn a_ticks_damage_is_restored_and_the_rejected_file_is_kept_private() {
             Some(SettingsRemedy::Restorable),
             "{addition}"
         );
-        assert_eq!(home.restore(Step), GOOD_TOML);
+        assert_eq!(home.restore(RepairStep), GOOD_TOML);
 
         let SettingsStage::Restored { kept_in, .. } = home.stage().await else { panic!("no restore is noted") };
         let rejected = fs::read_dir(kept_in).unwrap().next().unwrap().unwrap().path();
@@ -178,7 +178,7 @@ async fn an_edit_between_ticks_needs_approval_unless_only_the_cli_writes_the_fil
         home.write("{");
         home.reject().await;
 
-        assert_eq!(home.restore(Step), after_votes);
+        assert_eq!(home.restore(RepairStep), after_votes);
         assert_eq!(home.restore(Operator), "{}");
     }
 }
@@ -189,7 +189,7 @@ async fn state_that_is_damaged_again_before_any_good_tick_does_not_hide_a_bad_re
     for blame in [Some(SettingsRemedy::Restorable), None] {
         home.write("{");
         assert_eq!(home.reject().await, blame);
-        home.restore(Step);
+        home.restore(RepairStep);
     }
 }
 
@@ -224,11 +224,11 @@ async fn a_fix_made_after_the_last_tick_is_not_undone() {
     home.tick(SettingsEvidence::NoWork).await;
 
     home.write("{ }");
-    assert_eq!(home.restore(Step), "{ }");
+    assert_eq!(home.restore(RepairStep), "{ }");
 
     home.write(&hooked);
     fs::write(home.dir.path().join("x.sh"), "exit 2").unwrap();
-    assert_eq!(home.restore(Step), hooked);
+    assert_eq!(home.restore(RepairStep), hooked);
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn truncated_state_gets_the_latest_login_wherever_it_was_cut() {
         home.write(&login("new")[..length]);
         home.reject().await;
 
-        assert_eq!(home.restore(Step), login("new"));
+        assert_eq!(home.restore(RepairStep), login("new"));
     }
 }
 
@@ -261,7 +261,7 @@ async fn a_key_in_a_file_that_does_not_parse_is_never_rolled_back() {
     let rotated = GOOD_TOML.replace("old", "new");
     home.edit_in_tick(&format!("{rotated}[")).await;
     home.reject().await;
-    assert_eq!(home.restore(Step), rotated);
+    assert_eq!(home.restore(RepairStep), rotated);
 
     let added = format!("{rotated}api_key = 'second'\n[");
     home.edit_in_tick(&added).await;
@@ -276,7 +276,7 @@ async fn no_restore_drops_a_mistyped_deny_rule() {
     home.reject().await;
 
     assert_eq!(home.stage().await, SettingsStage::HasMistypedRule);
-    for requester in [Step, Operator] {
+    for requester in [RepairStep, Operator] {
         assert!(home.restore(requester).contains("Bash"));
     }
 

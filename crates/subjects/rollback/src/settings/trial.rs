@@ -6,14 +6,14 @@ use super::diagnosis::{FileBaseline, FileDiagnosis};
 use super::document::SettingsFormat;
 use super::state::{
     ChangePeriod, DamageFinding, LastRestore, Remedy, RunBit, SettingsState, StoredVersion, Suspicion, TrackedFile,
-    blame_for_findings,
+    remedy_for_findings,
 };
 use super::watched::{FileRole, PersonaFiles, WatchedFile};
 use super::{guard_rails, keys, remedy};
 use crate::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsFacts, SettingsRemedy, TickVerdict};
+use zeta_bft_judge::{CliSettingsState, RepairAttempt, SettingsEvidence, SettingsRemedy, TickVerdict};
 use zeta_bft_published::settings_note::SettingsDamage;
 
 /// The watched files at one moment.
@@ -22,10 +22,10 @@ pub(super) struct SettingsSnapshot {
     pub watched: Vec<WatchedFile>,
     /// The content of each watched file that is readable.
     pub contents: BTreeMap<PathBuf, Vec<u8>>,
-    others: ChangeStamps,
+    other_file_stamps: ChangeStamps,
     /// The slot of the latest restore.
-    restore: Option<u8>,
-    blame: Option<SettingsRemedy>,
+    restore_slot: Option<u8>,
+    remedy: Option<SettingsRemedy>,
 }
 
 /// A finished tick: the files with which it began, and its result.
@@ -38,7 +38,7 @@ pub(super) struct ObservedTick {
 impl ObservedTick {
     /// Whether a restore has come since the tick began.
     pub fn is_overtaken_by_restore(&self, state: &SettingsState) -> bool {
-        state.restore.as_ref().map(|last| last.slot) != self.before.restore
+        state.restore.as_ref().map(|last| last.slot) != self.before.restore_slot
     }
 }
 
@@ -50,14 +50,14 @@ pub struct SettingsFingerprint(Option<String>);
 #[derive(Debug)]
 pub(super) struct SettingsTracker {
     /// The directory of the settings store.
-    pub dir: PathBuf,
+    pub store_dir: PathBuf,
     pub files: PersonaFiles,
 }
 
 impl SettingsTracker {
     /// Reads the files between ticks, and finds the damage that needs no tick to show it.
     pub fn check_between_ticks(&self, state: &mut SettingsState) -> Result<SettingsSnapshot, RollbackError> {
-        let now = self.observe(state)?;
+        let now = self.take_snapshot(state)?;
         for watched in &now.watched {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
             // Keep a finding that only another tick could confirm or refute.
@@ -76,17 +76,17 @@ impl SettingsTracker {
         }
 
         self.include_loosened_files(state, &now.watched);
-        self.review_loosening(state, &now)?;
-        Ok(SettingsSnapshot { blame: blame_for_findings(state.findings()), ..now })
+        self.update_loosened_files(state, &now)?;
+        Ok(SettingsSnapshot { remedy: remedy_for_findings(state.findings()), ..now })
     }
 
     /// Reads the files, attributes each change to `state.period`, and resets that to `BetweenTicks`.
-    fn observe(&self, state: &mut SettingsState) -> Result<SettingsSnapshot, RollbackError> {
+    fn take_snapshot(&self, state: &mut SettingsState) -> Result<SettingsSnapshot, RollbackError> {
         let period = std::mem::take(&mut state.period);
-        let watched = self.files.list_watched(&self.dir, state);
+        let watched = self.files.list_watched(&self.store_dir, state);
         let is_watched = |path: &PathBuf| watched.iter().any(|entry| entry.file.path == *path);
         for path in state.files.keys().filter(|path| !is_watched(path)) {
-            StoredVersion::remove_all(&self.dir, path)?;
+            StoredVersion::remove_all(&self.store_dir, path)?;
         }
         state.files.retain(|path, _| is_watched(path));
 
@@ -97,9 +97,9 @@ impl SettingsTracker {
             self.observe_file(state, file, contents.get(&file.file.path), period);
         }
 
-        let others = changes::read_stamps(&self.files.others);
+        let others = changes::read_stamps(&self.files.other_files);
         let restore = state.restore.as_ref().map(|last| last.slot);
-        Ok(SettingsSnapshot { watched, contents, others, restore, blame: None })
+        Ok(SettingsSnapshot { watched, contents, other_file_stamps: others, restore_slot: restore, remedy: None })
     }
 
     /// Updates what is tracked about one file, whose `content` is `None` if it is unreadable. Write errors are ignored,
@@ -114,7 +114,7 @@ impl SettingsTracker {
         let path = &watched.file.path;
         if period == ChangePeriod::Tick && self.files.is_rule_file(path) && !state.files.contains_key(path) {
             // The tick began without this file, which is the same as with an empty one.
-            let _ = StoredVersion::Good.write(&self.dir, path, b"");
+            let _ = StoredVersion::Good.write(&self.store_dir, path, b"");
             state.files.insert(path.clone(), TrackedFile::default());
         }
 
@@ -128,9 +128,10 @@ impl SettingsTracker {
 
         // The checksum does not show when the loss of a file's rules has been accepted: a missing file has the checksum
         // of an empty one, and a commit does not change the file.
-        let is_accepted = (known.is_lost && path.exists())
-            || (known.is_cut && !path.exists() && period == ChangePeriod::BetweenTicks)
-            || ((known.is_lost || known.is_cut) && known.is_committed(path));
+        let is_recreated = known.is_lost && path.exists();
+        let is_removed_between_ticks = known.is_cut && !path.exists() && period == ChangePeriod::BetweenTicks;
+        let is_loss_committed = || (known.is_lost || known.is_cut) && known.is_committed(path);
+        let is_accepted = is_recreated || is_removed_between_ticks || is_loss_committed();
         let has_new_mode = (run_bit == RunBit::Lost) != (known.run_bit == RunBit::Lost);
         if is_known && known.seen == seen && !is_accepted && !has_new_mode {
             known.run_bit = run_bit;
@@ -148,7 +149,7 @@ impl SettingsTracker {
             && is_whole(content)
             && !is_damaged
         {
-            let _ = StoredVersion::Latest.write(&self.dir, path, content);
+            let _ = StoredVersion::Latest.write(&self.store_dir, path, content);
         }
         if period == ChangePeriod::BetweenTicks {
             state.loosened.remove(path);
@@ -172,19 +173,19 @@ impl SettingsTracker {
             return false;
         }
 
-        let Ok(latest) = StoredVersion::Latest.read(&self.dir, path) else { return false };
+        let Ok(latest) = StoredVersion::Latest.read(&self.store_dir, path) else { return false };
         latest.starts_with(content.trim_ascii_end()) && !guard_rails::find_lost(path, &latest, content).is_empty()
     }
 
-    /// Reads the files after a tick, and finds the damage with which it ran.
+    /// Reads the files after a tick, records the damage with which it ran, and returns what the judge needs to know.
     pub fn inspect_after_tick(
         &self,
         state: &mut SettingsState,
         tick: &ObservedTick,
-    ) -> Result<SettingsFacts, RollbackError> {
+    ) -> Result<CliSettingsState, RollbackError> {
         state.period = ChangePeriod::Tick;
-        let after = self.observe(state)?;
-        self.note_loosening(state, &tick.before, &after)?;
+        let after = self.take_snapshot(state)?;
+        self.record_loosened_files(state, &tick.before, &after)?;
 
         let is_overtaken = tick.is_overtaken_by_restore(state);
         let has_tested_files = !is_overtaken && tick.result != SettingsEvidence::Unrelated;
@@ -197,21 +198,21 @@ impl SettingsTracker {
 
         if is_overtaken {
             let has_failed = matches!(tick.result, SettingsEvidence::NoWork | SettingsEvidence::Failed(_));
-            let damage = if has_failed { tick.before.blame } else { None };
-            return Ok(SettingsFacts { damage, ..SettingsFacts::default() });
+            let damage = if has_failed { tick.before.remedy } else { None };
+            return Ok(CliSettingsState { damage, ..CliSettingsState::default() });
         }
 
         let mut suspected = state.clone();
         self.suspect_own_changes(&mut suspected, tick);
-        Ok(SettingsFacts {
-            damage: blame_for_findings(
+        Ok(CliSettingsState {
+            damage: remedy_for_findings(
                 state.findings().filter(|finding| has_tested_files && finding.suspicion.is_none()),
             ),
-            suspect: blame_for_findings(suspected.findings()),
+            own_change_remedy: remedy_for_findings(suspected.findings()),
             has_own_change: self.changed_settings(state).iter().any(|path| !state.files[*path].was_edited_outside),
             turns_shell_off: tick.before.contents.iter().any(|(path, content)| keys::turns_shell_off(path, content)),
             changes: self.describe_changes(state, &after),
-            ..SettingsFacts::default()
+            ..CliSettingsState::default()
         })
     }
 
@@ -244,7 +245,7 @@ impl SettingsTracker {
         let Some(diagnosis) = self.diagnose(watched, tracked, after.contents.get(path), error) else { return };
         let blocks_tools = matches!(diagnosis.damage, SettingsDamage::Hook | SettingsDamage::Script)
             && *result == SettingsEvidence::NoWork;
-        let fails_ticks = diagnosis.is_named || blocks_tools;
+        let fails_ticks = diagnosis.is_named_by_error || blocks_tools;
         tracked.finding =
             Some(self.finding_for_damage(watched, tracked, diagnosis, fails_ticks, state.restore.as_ref()));
     }
@@ -264,7 +265,8 @@ impl SettingsTracker {
         is_sound.then_some(content)
     }
 
-    /// Carries out the verdict on an inspected tick.
+    /// Carries out the judge's verdict on an inspected tick: updates the record of the last restore, saves the files
+    /// with which the tick began as the good copies, or suspects the persona's own changes.
     pub fn apply_verdict(
         &self,
         state: &mut SettingsState,
@@ -285,7 +287,7 @@ impl SettingsTracker {
         for watched in &tick.before.watched {
             let path = &watched.file.path;
             let needs_first_copy =
-                verdict.reading.fault.is_none() && !StoredVersion::Good.path(&self.dir, path).exists();
+                verdict.classification.fault.is_none() && !StoredVersion::Good.path(&self.store_dir, path).exists();
             if !verdict.saves_settings && !needs_first_copy {
                 continue;
             }
@@ -293,14 +295,14 @@ impl SettingsTracker {
 
             tracked.finding.take_if(|finding| finding.suspicion.is_some());
             if let Some(began) = self.undamaged_content(watched, tracked, &tick.before) {
-                StoredVersion::Good.write(&self.dir, path, began)?;
+                StoredVersion::Good.write(&self.store_dir, path, began)?;
                 tracked.was_edited_outside = false;
                 tracked.was_put_back = false;
             }
         }
 
         if verdict.saves_settings {
-            state.others = Some(tick.before.others.clone());
+            state.others = Some(tick.before.other_file_stamps.clone());
         }
         if verdict.suspects_settings {
             self.suspect_own_changes(state, tick);
@@ -313,7 +315,7 @@ impl SettingsTracker {
         let tools_fail = matches!(tick.result, SettingsEvidence::Good | SettingsEvidence::NoWork);
         let suspicion = if tools_fail { Suspicion::FailedTools } else { Suspicion::FailedTicks };
 
-        for watched in tick.before.watched.iter().filter(|watched| !watched.file.is_state) {
+        for watched in tick.before.watched.iter().filter(|watched| !watched.file.is_cli_state) {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
             // If the model has answered with these settings, they cannot be why it now fails to answer.
             let is_cleared = tracked.has_answered && !tools_fail;
@@ -334,17 +336,17 @@ impl SettingsTracker {
     /// Reads the current fingerprint of each watched file.
     pub fn fingerprints(&self, state: &SettingsState) -> Vec<SettingsFingerprint> {
         let fingerprint = |watched: &WatchedFile| {
-            let content = if watched.file.is_state { None } else { read_settings(&watched.file.path) };
+            let content = if watched.file.is_cli_state { None } else { read_settings(&watched.file.path) };
             SettingsFingerprint(content.as_deref().map(checksum))
         };
-        self.files.list_watched(&self.dir, state).iter().map(fingerprint).collect()
+        self.files.list_watched(&self.store_dir, state).iter().map(fingerprint).collect()
     }
 
     /// The settings files and hook scripts that differ from their copies, unless their restore has failed to help.
     pub fn changed_settings<'a>(&self, state: &'a SettingsState) -> Vec<&'a PathBuf> {
-        let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_state && file.path == *path);
+        let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_cli_state && file.path == *path);
         let differs = |(path, tracked): &(&PathBuf, &TrackedFile)| {
-            StoredVersion::Good.read(&self.dir, path).is_ok_and(|good| checksum(&good) != tracked.seen)
+            StoredVersion::Good.read(&self.store_dir, path).is_ok_and(|good| checksum(&good) != tracked.seen)
         };
 
         let candidates = state.files.iter().filter(|(path, tracked)| !is_state(path) && !tracked.was_put_back);
@@ -356,18 +358,19 @@ impl SettingsTracker {
         let change_of = |path: &PathBuf| {
             Some(FileChange::from_contents(
                 path,
-                &StoredVersion::Good.read(&self.dir, path).ok()?,
+                &StoredVersion::Good.read(&self.store_dir, path).ok()?,
                 now.contents.get(path)?,
             ))
         };
         let mut changes: Vec<_> = self.changed_settings(state).into_iter().filter_map(change_of).collect();
 
         // The CLI changes its state file in every run, so only a changed top-level secret in it is named.
-        let states = self.files.settings.iter().filter(|file| file.is_state).filter_map(|file| change_of(&file.path));
+        let states =
+            self.files.settings.iter().filter(|file| file.is_cli_state).filter_map(|file| change_of(&file.path));
         changes
             .extend(states.filter_map(|change| change.filter_keys(|key| !key.contains('.') && keys::is_secret(key))));
-        changes.extend(state.others.iter().flat_map(|good| FileChange::list_between(good, &now.others)));
-        changes::describe(&changes, &self.files.directories.home)
+        changes.extend(state.others.iter().flat_map(|good| FileChange::list_between(good, &now.other_file_stamps)));
+        changes::describe_changes(&changes, &self.files.hook_directories.home)
     }
 
     /// Looks for certain damage. `content` is `None` if the file is unreadable. `error` is the error of a tick that
@@ -412,7 +415,7 @@ impl SettingsTracker {
 
         // If the CLI damages its restored state before any tick succeeds, the CLI itself may be at fault.
         let mut unproven = restore.into_iter().filter(|last| !last.has_helped).flat_map(|last| &last.files);
-        if watched.file.is_state && !tracked.was_put_back && unproven.any(|file| file.path == watched.file.path) {
+        if watched.file.is_cli_state && !tracked.was_put_back && unproven.any(|file| file.path == watched.file.path) {
             return DamageFinding { remedy: finding.remedy.max(Remedy::Approval), ..finding };
         }
         DamageFinding { fails_ticks, ..finding }
@@ -439,15 +442,15 @@ impl SettingsTracker {
 
     /// Reads the stored versions of a file. Returns `None` if it has no good copy.
     pub(super) fn read_baseline<'a>(&'a self, WatchedFile { file, .. }: &'a WatchedFile) -> Option<FileBaseline<'a>> {
-        let good = StoredVersion::Good.read(&self.dir, &file.path).ok()?;
-        let latest = StoredVersion::Latest.read(&self.dir, &file.path).unwrap_or_else(|_| good.clone());
-        Some(FileBaseline { file, directories: &self.files.directories, good, latest })
+        let good = StoredVersion::Good.read(&self.store_dir, &file.path).ok()?;
+        let latest = StoredVersion::Latest.read(&self.store_dir, &file.path).unwrap_or_else(|_| good.clone());
+        Some(FileBaseline { file, directories: &self.files.hook_directories, good, latest })
     }
 
     /// Whether `damage` to this file keeps a guard rail of its good copy out of force.
     fn loses_guard_rail(&self, watched: &WatchedFile, tracked: &TrackedFile, damage: SettingsDamage) -> bool {
         let Some(baseline) = self.read_baseline(watched) else { return false };
-        if watched.file.is_state {
+        if watched.file.is_cli_state {
             return false;
         }
 
@@ -456,11 +459,11 @@ impl SettingsTracker {
             (SettingsDamage::Rejected | SettingsDamage::McpServer, _) => false,
             // The operator may remove a restriction.
             (SettingsDamage::Hook | SettingsDamage::Changed, _) if tracked.was_edited_outside => false,
-            (_, FileRole::Script(script)) => script.is_guard,
-            (SettingsDamage::Hook | SettingsDamage::Changed, _) => changed_content(watched, tracked, &baseline)
-                .is_some_and(|content| {
-                    !guard_rails::find_lost(&watched.file.path, &baseline.good, &content).is_empty()
-                }),
+            (_, FileRole::Script(script)) => script.runs_before_tool,
+            (SettingsDamage::Hook | SettingsDamage::Changed, _) => {
+                let Some(content) = changed_content(watched, tracked, &baseline) else { return false };
+                !guard_rails::find_lost(&watched.file.path, &baseline.good, &content).is_empty()
+            }
             // The CLI may go on without the whole file.
             _ => baseline.has_restrictions(),
         }
@@ -476,8 +479,9 @@ impl SettingsTracker {
         let exposes =
             self.loses_guard_rail(watched, tracked, diagnosis.damage) && !tracked.is_committed(&watched.file.path);
 
-        let has_hooks = matches!(watched.role, FileRole::Settings) && !watched.file.is_state;
-        let may_loosen = diagnosis.may_loosen || (has_hooks && self.files.has_changed_guard(&watched.file, &self.dir));
+        let has_hooks = matches!(watched.role, FileRole::Settings) && !watched.file.is_cli_state;
+        let may_loosen =
+            diagnosis.may_loosen || (has_hooks && self.files.has_changed_guard(&watched.file, &self.store_dir));
         let diagnosis = FileDiagnosis { may_loosen, ..diagnosis };
 
         let (remedy, caution) = remedy::choose_remedy(&watched.file, tracked, &diagnosis);
@@ -491,8 +495,8 @@ impl SettingsTracker {
             lacks_restriction: diagnosis.lacks_restriction,
             is_only_loosened: false,
             exposes,
-            missing: diagnosis.missing,
-            repaired: diagnosis.repaired,
+            missing: diagnosis.broken_scripts,
+            repaired: diagnosis.repaired_content,
         }
     }
 }

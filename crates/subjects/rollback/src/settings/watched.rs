@@ -24,9 +24,9 @@ pub(super) struct PersonaFiles {
     pub settings: Vec<SettingsFile>,
     pub rule_dirs: Vec<RuleDir>,
     /// Shell start-up files, instruction files and logins. A change of one is named, but never restored.
-    pub others: BTreeSet<PathBuf>,
+    pub other_files: BTreeSet<PathBuf>,
     pub working_dir: PathBuf,
-    pub directories: HookDirectories,
+    pub hook_directories: HookDirectories,
     /// Whether another persona has the same working directory.
     pub shares_working_dir: bool,
 }
@@ -49,17 +49,17 @@ pub(super) enum FileRole {
 impl PersonaFiles {
     /// Locates the persona's files, and marks those that another persona shares. Returns `None` if this process has no
     /// home directory.
-    pub fn for_persona(members: NodePersonas<'_>, persona: &PersonaId) -> Option<Self> {
+    pub fn for_persona(node: NodePersonas<'_>, persona: &PersonaId) -> Option<Self> {
         let home = env::home_dir()?;
-        let own = &members.personas[persona];
+        let footprint = &node.personas[persona];
         let default_dir = env::current_dir().unwrap_or_else(|_| home.clone());
-        let working_dir = own.working_dir.as_deref().unwrap_or(&default_dir);
-        let places = CliDirectories { home: &home, working_dir, variable: path_variable };
+        let working_dir = footprint.working_dir.as_deref().unwrap_or(&default_dir);
+        let directories = CliDirectories { home: &home, working_dir, read_path_variable: path_variable };
 
-        let mut settings = settings_files_for(own, places);
+        let mut settings = settings_files_for(footprint, directories);
         settings.retain(|file| {
             // claude's state file has a login, which its restore keeps.
-            let is_login = !file.is_state && file.path.ancestors().any(tree::is_credential);
+            let is_login = !file.is_cli_state && file.path.ancestors().any(tree::is_credential);
             let is_valid = !is_login && !file.path.is_dir();
             if !is_valid {
                 tracing::warn!(path = ?file.path, "ignoring a settings file that is a login or a directory");
@@ -67,15 +67,17 @@ impl PersonaFiles {
             is_valid
         });
 
-        let mut rule_dirs = rule_dirs_for(own, places);
+        let mut rule_dirs = rule_dirs_for(footprint, directories);
         let mut shares_working_dir = false;
-        for (_, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
-            shares_working_dir |= peer.working_dir.is_some() && peer.working_dir == own.working_dir;
+        for (_, peer) in node.personas.iter().filter(|(id, _)| *id != persona) {
+            shares_working_dir |= peer.working_dir.is_some() && peer.working_dir == footprint.working_dir;
 
             // Another user's home holds none of these files, so its real path does not matter.
-            let has_same_user = peer.uid == own.uid;
-            let elsewhere = CliDirectories { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
-            let base = if has_same_user { CliDirectories { working_dir: &default_dir, ..places } } else { elsewhere };
+            let has_same_user = peer.uid == footprint.uid;
+            let elsewhere =
+                CliDirectories { home: Path::new("/"), working_dir: Path::new("/"), read_path_variable: |_| None };
+            let base =
+                if has_same_user { CliDirectories { working_dir: &default_dir, ..directories } } else { elsewhere };
             let working_dir = peer.working_dir.as_deref().unwrap_or(base.working_dir);
             let theirs = settings_files_for(peer, CliDirectories { working_dir, ..base });
             for file in settings.iter_mut().filter(|file| theirs.iter().any(|their| their.path == file.path)) {
@@ -88,22 +90,22 @@ impl PersonaFiles {
         }
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
-        let cli_files = own
+        let cli_files = footprint
             .likely_cli
             .into_iter()
-            .flat_map(|cli| [places.instruction_files(cli), places.login_paths(cli)])
+            .flat_map(|cli| [directories.instruction_files(cli), directories.login_paths(cli)])
             .flatten();
         let others = shell_files.chain(cli_files).collect();
 
-        let runs_cli_directly = Harness::of_command(std::slice::from_ref(&own.program)).is_some();
+        let runs_cli_directly = Harness::of_command(std::slice::from_ref(&footprint.program)).is_some();
         let working = runs_cli_directly.then(|| working_dir.to_owned());
         let working_dir = working_dir.to_owned();
         Some(Self {
             settings,
             rule_dirs,
-            others,
+            other_files: others,
             working_dir,
-            directories: HookDirectories { home, working },
+            hook_directories: HookDirectories { home, working_dir: working },
             shares_working_dir,
         })
     }
@@ -113,7 +115,7 @@ impl PersonaFiles {
     pub fn list_watched(&self, store: &Path, state: &SettingsState) -> Vec<WatchedFile> {
         let mut scripts = BTreeMap::<PathBuf, WatchedFile>::new();
 
-        for settings in self.settings.iter().filter(|file| !file.is_state) {
+        for settings in self.settings.iter().filter(|file| !file.is_cli_state) {
             let good = self.scripts_in(settings, StoredVersion::Good.read(store, &settings.path).ok());
             let current = self.scripts_in(settings, read_settings(&settings.path));
             let good = good.into_iter().map(|script| (script, false));
@@ -127,7 +129,7 @@ impl PersonaFiles {
 
                 let watched = scripts.entry(path).or_insert(unused);
                 watched.file.is_shared |= is_shared;
-                let is_known_guard = matches!(&watched.role, FileRole::Script(known) if known.is_guard);
+                let is_known_guard = matches!(&watched.role, FileRole::Script(known) if known.runs_before_tool);
                 if is_used && !is_known_guard {
                     watched.role = FileRole::Script(script);
                 }
@@ -151,7 +153,7 @@ impl PersonaFiles {
             paths.retain(|path| self.settings.iter().all(|file| file.path != *path));
             files.extend(paths.into_iter().map(|path| SettingsFile {
                 path,
-                is_state: false,
+                is_cli_state: false,
                 is_shared: dir.is_shared,
             }));
         }
@@ -162,7 +164,8 @@ impl PersonaFiles {
         self.rule_dirs.iter().any(|dir| dir.includes_file(path))
     }
 
-    /// Whether a hook of the good copy of `file` would not guard as it did, even if `file` were restored.
+    /// Whether the good copy of `file` has a hook that runs before a tool, and whose script has changed in a way that a
+    /// restore would not undo.
     pub fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
         let current = self.scripts_in(file, read_settings(&file.path));
         let good_scripts = self.scripts_in(file, StoredVersion::Good.read(store, &file.path).ok());
@@ -177,30 +180,31 @@ impl PersonaFiles {
             }
             content != good
         };
-        good_scripts.iter().filter(|script| script.is_guard).any(has_changed)
+        good_scripts.iter().filter(|script| script.runs_before_tool).any(has_changed)
     }
 
     /// The hook scripts that one version of a settings file names. Programs of the system are left out.
     fn scripts_in(&self, file: &SettingsFile, content: Option<Vec<u8>>) -> Vec<HookScript> {
         let table =
             content.and_then(|content| SettingsFormat::from_path(&file.path).parse(&content)).unwrap_or_default();
-        let mut scripts = self.directories.scripts(&table);
+        let mut scripts = self.hook_directories.scripts(&table);
 
         scripts.retain(|script| {
             let path = script.file.path();
-            let is_nearby = path.starts_with(&self.directories.home) || self.is_in_working_dir(path);
+            let is_nearby = path.starts_with(&self.hook_directories.home) || self.is_in_working_dir(path);
             is_nearby && !tree::is_credential(path) && self.settings.iter().all(|file| file.path != path)
         });
         scripts
     }
 
     fn is_in_working_dir(&self, path: &Path) -> bool {
-        self.directories.working.as_ref().is_some_and(|dir| path.starts_with(dir))
+        self.hook_directories.working_dir.as_ref().is_some_and(|dir| path.starts_with(dir))
     }
 }
 
-fn settings_files_for(persona: &PersonaFootprint, places: CliDirectories<'_>) -> Vec<SettingsFile> {
-    let mut files = persona.likely_cli.map(|cli| places.settings_files(cli)).unwrap_or_default();
+/// The settings files of the persona's CLI, and those that its `settings_files` key adds.
+fn settings_files_for(persona: &PersonaFootprint, directories: CliDirectories<'_>) -> Vec<SettingsFile> {
+    let mut files = persona.likely_cli.map(|cli| directories.settings_files(cli)).unwrap_or_default();
     for path in &persona.settings_files {
         if files.iter().all(|file| file.path != *path) {
             files.push(SettingsFile::user_edited(path.clone()));
@@ -209,8 +213,8 @@ fn settings_files_for(persona: &PersonaFootprint, places: CliDirectories<'_>) ->
     files
 }
 
-fn rule_dirs_for(persona: &PersonaFootprint, places: CliDirectories<'_>) -> Vec<RuleDir> {
-    persona.likely_cli.map(|cli| places.rule_dirs(cli)).unwrap_or_default()
+fn rule_dirs_for(persona: &PersonaFootprint, directories: CliDirectories<'_>) -> Vec<RuleDir> {
+    persona.likely_cli.map(|cli| directories.rule_dirs(cli)).unwrap_or_default()
 }
 
 pub(super) fn list_rule_files(dir: &RuleDir) -> BTreeSet<PathBuf> {

@@ -2,14 +2,15 @@
 
 use super::{K3sSubject, RunbookFragment, RunbookSettings, read_time_limit, read_verify_time};
 use crate::catalogue::{
-    CatalogueEntry, ENTRIES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG, SCRIPT, split_workload,
+    CatalogueEntry, ENTRIES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG, SCRIPT, WorkloadName,
+    split_workload,
 };
 use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{ConfigError, MergedTable, duration_in_range};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source::{SourceLocation, unknown_word_hint};
 
 /// The maximum length of a runbook's name.
@@ -31,7 +32,7 @@ pub(super) fn read(
         (None, None) => {
             let known: Vec<_> = ENTRIES.iter().map(|entry| entry.name).collect();
             let message = format!("runbook {name} has no `run`, and is not built in");
-            return header.refuse_with(message, unknown_word_hint(name, &known));
+            return header.refuse_with_remark(message, unknown_word_hint(name, &known));
         }
     };
     let k3s = select_k3s_subject(name, header, table, all_k3s)?;
@@ -50,21 +51,21 @@ pub(super) fn read(
             limit: read_time_limit(table, Duration::from_mins(5))?,
             verify: read_verify_time(table)?,
             chosen_by: read_chosen_by(entry, table)?,
-            preventive: entry.preventive,
+            preventive: entry.is_preventive,
         },
         check: command("check"),
         check_as_root: true,
         run: command("run"),
         as_persona: false,
         persona_unit: None,
-        restart: entry.restart,
-        remember: if entry.remembers { command("remember") } else { Vec::new() },
+        restart: entry.restarts_unit,
+        remember: if entry.has_remember_command { command("remember") } else { Vec::new() },
         warning: entry.warning.map(|(cause, key)| (cause, key.to_owned())),
     };
-    let all = match table.get(|it| &it.workloads).filter(|at| !at.value.is_empty()) {
-        Some(at) => {
-            let each = at.value.iter().map(|workload| for_workload(settings.clone(), workload, k3s));
-            each.collect::<Result<_, _>>().map_err(|message| at.place.error(message))?
+    let all = match table.get(|fragment| &fragment.workloads).filter(|located| !located.value.is_empty()) {
+        Some(located) => {
+            let each = located.value.iter().map(|workload| for_workload(settings.clone(), workload, k3s));
+            each.collect::<Result<_, _>>().map_err(|message| located.location.error(message))?
         }
         None if name == RESTART_WORKLOAD => {
             return header
@@ -75,25 +76,28 @@ pub(super) fn read(
 
     // Report a forbidden name or path in the command now, as a configuration error. Otherwise the runbook would be
     // refused only when it is due to run.
+    let is_approved = false;
     for settings in &all {
-        never::check_command(&settings.run, false).map_err(|error| header.error(error.to_string()))?;
+        never::check_command(&settings.run, is_approved).map_err(|error| header.error(error.to_string()))?;
     }
     Ok(all)
 }
 
-/// The last argument of the entry's commands, if they take one.
+/// The last argument of the entry's commands, if they take one: `unedited_for=SECONDS` for `roll-back-config`, or else
+/// `air_gapped=BOOL` if that key is set.
 fn script_option(name: &str, table: &MergedTable<&RunbookFragment>) -> Result<Option<String>, ConfigError> {
     if name != ROLL_BACK_CONFIG {
-        return Ok(table.get(|it| &it.air_gapped).map(|at| format!("air_gapped={}", at.value)));
+        return Ok(table.get(|fragment| &fragment.air_gapped).map(|located| format!("air_gapped={}", located.value)));
     }
 
     let range = Duration::from_secs(1)..=Duration::from_hours(24);
-    let time = duration_in_range(table.get(|it| &it.unedited_for), Duration::from_mins(10), range)?;
+    let time = duration_in_range(table.get(|fragment| &fragment.unedited_for), Duration::from_mins(10), range)?;
     Ok(Some(format!("unedited_for={}", time.as_secs())))
 }
 
-/// Takes the settings of `roll-back-config`, and adds the runbook that offers all other edits for approval.
-pub(super) fn with_any_config(automatic: RunbookSettings) -> [RunbookSettings; 2] {
+/// Returns the settings of `roll-back-config`, followed by those of `roll-back-config-any`. That runbook has the same
+/// commands under its own name, reverts any edit, and needs the operator's approval.
+pub(super) fn with_any_config_runbook(automatic: RunbookSettings) -> [RunbookSettings; 2] {
     let entry = ENTRIES.iter().find(|entry| entry.name == ROLL_BACK_ANY_CONFIG).expect("it is in the catalogue");
     let renamed = |command: &[String]| {
         command.iter().map(|word| if word == ROLL_BACK_CONFIG { entry.name } else { word }.to_owned()).collect()
@@ -119,43 +123,45 @@ pub(super) fn with_any_config(automatic: RunbookSettings) -> [RunbookSettings; 2
 /// Finds a key in `table` that only custom runbooks may set, and returns its location in the configuration file.
 fn find_custom_key(table: &MergedTable<&RunbookFragment>) -> Option<SourceLocation> {
     let places = [
-        table.get(|it| &it.description).map(|at| at.place),
-        table.get(|it| &it.check).map(|at| at.place),
-        table.get(|it| &it.check_as_root).map(|at| at.place),
-        table.get(|it| &it.undo).map(|at| at.place),
-        table.get(|it| &it.user).map(|at| at.place),
-        table.get(|it| &it.restart).map(|at| at.place),
-        table.get(|it| &it.harmless_to_repeat).map(|at| at.place),
+        table.get(|fragment| &fragment.description).map(|located| located.location),
+        table.get(|fragment| &fragment.check).map(|located| located.location),
+        table.get(|fragment| &fragment.check_as_root).map(|located| located.location),
+        table.get(|fragment| &fragment.undo).map(|located| located.location),
+        table.get(|fragment| &fragment.user).map(|located| located.location),
+        table.get(|fragment| &fragment.restart).map(|located| located.location),
+        table.get(|fragment| &fragment.harmless_to_repeat).map(|located| located.location),
     ];
     places.into_iter().flatten().next()
 }
 
+/// The k3s subject that the built-in runbook `name` repairs: the one that its `subject` key names, or the only one.
 fn select_k3s_subject<'a>(
     name: &str,
     header: &SourceLocation,
     table: &MergedTable<&RunbookFragment>,
-    all: &'a [K3sSubject<'a>],
+    k3s_subjects: &'a [K3sSubject<'a>],
 ) -> Result<&'a K3sSubject<'a>, ConfigError> {
-    let names: Vec<_> = all.iter().map(|k3s| k3s.subject.as_str()).collect();
-    match (table.get(|it| &it.subject), all) {
-        (_, []) => {
-            header.refuse(format!("{name} needs a k3s subject: {} before you add it", platform().guard_k3s_advice()))
-        }
+    let names: Vec<_> = k3s_subjects.iter().map(|k3s| k3s.subject.as_str()).collect();
+    match (table.get(|fragment| &fragment.subject), k3s_subjects) {
+        (_, []) => header
+            .refuse(format!("{name} needs a k3s subject: {} before you add it", current_platform().guard_k3s_advice())),
         (None, [only]) => Ok(only),
         (None, _) => header.refuse(format!("{name} needs `subject`: one of {}", names.join(", "))),
-        (Some(at), _) => {
-            at.place.check_known("k3s subject", at.value, &names)?;
-            Ok(all.iter().find(|k3s| k3s.subject.as_str() == at.value).expect("it is known"))
+        (Some(located), _) => {
+            located.location.check_known("k3s subject", located.value, &names)?;
+            Ok(k3s_subjects.iter().find(|k3s| k3s.subject.as_str() == located.value).expect("it is known"))
         }
     }
 }
 
+/// Who chooses to run the built-in runbook. By default its check does, unless the entry needs the operator, which the
+/// configuration cannot override.
 fn read_chosen_by(entry: &CatalogueEntry, table: &MergedTable<&RunbookFragment>) -> Result<ChosenBy, ConfigError> {
-    match table.get(|it| &it.chosen_by) {
-        Some(at) if entry.needs_operator && *at.value != ChosenBy::Operator => {
-            at.refuse(format!("only the operator can start {}: remove `chosen_by`", entry.name))
+    match table.get(|fragment| &fragment.chosen_by) {
+        Some(located) if entry.needs_operator && *located.value != ChosenBy::Operator => {
+            located.refuse(format!("only the operator can start {}: remove `chosen_by`", entry.name))
         }
-        Some(at) => Ok(*at.value),
+        Some(located) => Ok(*located.value),
         None if entry.needs_operator => Ok(ChosenBy::Operator),
         None => Ok(ChosenBy::Check),
     }
@@ -167,19 +173,21 @@ fn for_workload(
     workload: &str,
     k3s: &K3sSubject<'_>,
 ) -> Result<RunbookSettings, String> {
-    let [namespace, kind, name] = split_workload(workload).ok_or_else(|| {
+    let WorkloadName { namespace, kind, name } = split_workload(workload).ok_or_else(|| {
         format!("invalid workload {workload:?}: write NAMESPACE/KIND/NAME, with Deployment, DaemonSet or StatefulSet")
     })?;
     if !k3s.pod_namespaces.iter().any(|watched| watched == namespace || watched == "*") {
         return Err(format!("pods in {namespace} are not watched: add it to `pod_namespaces` of {}", k3s.subject));
     }
 
-    let mut own_name = format!("restart-{namespace}.{}.{name}", kind.to_lowercase());
-    if own_name.len() > MAX_NAME {
-        own_name = format!("{}-{}", &own_name[..MAX_NAME - 9], &Digest::of(workload.as_bytes()).to_string()[..8]);
+    let mut runbook_name = format!("restart-{namespace}.{}.{name}", kind.to_lowercase());
+    // Shorten a long name, and keep it unique with a hash.
+    if runbook_name.len() > MAX_NAME {
+        runbook_name =
+            format!("{}-{}", &runbook_name[..MAX_NAME - 9], &Digest::of(workload.as_bytes()).to_string()[..8]);
     }
 
-    settings.runbook.name = own_name;
+    settings.runbook.name = runbook_name;
     settings.runbook.description = format!("Delete the crash-looping pods of {workload:.200} on this node.");
     settings.check.push(workload.to_owned());
     settings.run.push(workload.to_owned());

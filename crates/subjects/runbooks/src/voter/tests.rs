@@ -62,19 +62,26 @@ fn call(open: bool) -> BallotRequest {
 fn voter(runbooks: Vec<RunbookSettings>) -> RunbookVoter<Crashed> {
     let paths = Paths::below("/nonexistent".as_ref());
     let persona = persona("otto");
-    let boards = [(subject("lior"), WarningBoard::new(&paths, &persona, &subject("lior")))].into();
+    let boards = [(subject("lior"), WarningBoard::for_subject(&paths, &persona, &subject("lior")))].into();
     let node = RunbookContext { paths, policy: Arc::new(fixture::policy()), runbooks };
-    RunbookVoter { node, persona, vendor: vendor("anthropic"), key: key("otto"), boards, observer: Crashed }
+    RunbookVoter {
+        context: node,
+        persona,
+        vendor: vendor("anthropic"),
+        key: key("otto"),
+        warning_boards: boards,
+        observer: Crashed,
+    }
 }
 
 /// The precondition results on the agent's ballot after each check has run once. `None` if the agent does not vote.
 async fn vote(voter: &RunbookVoter<Crashed>, call: &BallotRequest) -> Option<Vec<(usize, bool)>> {
     let mut case = voter.start_vote(call);
-    assert_eq!(voter.build_report(call, &mut case).await, None, "voted before the checks ended");
+    assert_eq!(voter.build_ballot_report(call, &mut case).await, None, "voted before the checks ended");
     while case.checker.latest_round().is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let report = voter.build_report(call, &mut case).await?;
+    let report = voter.build_ballot_report(call, &mut case).await?;
     Some(report.ballot.open(&roster()).unwrap().1.checks.into_iter().collect())
 }
 
@@ -92,7 +99,7 @@ async fn a_closed_call_gets_a_ballot_only_while_a_preventive_runbook_has_its_war
     let voter = voter(vec![runbook("true"), prune]);
     let warn = |key: Option<&str>| {
         let warnings = key.map(|key| vec![Warning { key: key.into(), ..Warning::default() }]);
-        voter.boards[&subject("lior")].set(PageCause::EvictionNear, warnings);
+        voter.warning_boards[&subject("lior")].set(PageCause::EvictionNear, warnings);
     };
     warn(Some("/var/lib"));
     assert_eq!(vote(&voter, &call(false)).await, Some(vec![(1, true)]));

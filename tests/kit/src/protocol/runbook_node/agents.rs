@@ -87,7 +87,7 @@ impl Node {
             let attestations = self.units.keys().map(|name| self.verdict(name, lies)).collect();
             self.send_heartbeat(index, attestations);
             let verdict = self.verdict(&subject("tunnel"), lies);
-            for call in self.warden.0.runbook_status().calls {
+            for call in self.warden.0.runbook_overview().calls {
                 self.cast_ballot(index, call, lies);
             }
             if verdict.class == Some(FaultClass::Crash) {
@@ -99,7 +99,7 @@ impl Node {
     pub fn send_heartbeat(&mut self, index: usize, attestations: Vec<Attestation>) {
         let header = self.next_header(index);
         let heartbeat = Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: Default::default() };
-        self.step(WardenInput::Submitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
+        self.step(WardenInput::StatementSubmitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
     }
 
     fn verdict(&self, name: &SubjectName, lies: bool) -> Attestation {
@@ -146,7 +146,7 @@ impl Node {
             challenge,
             attestation,
         };
-        self.step(WardenInput::Submitted(Envelope::seal(&vote, &self.agents[index].key, &CODEC)));
+        self.step(WardenInput::StatementSubmitted(Envelope::seal(&vote, &self.agents[index].key, &CODEC)));
     }
 
     fn cast_ballot(&mut self, index: usize, call: BallotRequest, lies: bool) {

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::runbook::entry::{RunbookAuthority, RunbookEntry, RunbookEvent};
-use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_PER_EPISODE};
+use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS_PER_EPISODE};
 use zeta_bft_core::protocol::statement::{ActionOutcome, ReceiptKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::{ActionPermit, Attempt};
@@ -161,8 +161,8 @@ impl Node {
                 history.require(!is_open, "S2: a runbook started before its last run ended");
                 history.facts.extend(newest_in_chain.map(|_| "chained"));
                 history.require(runbook.undo == self.setup.runbooks[index].0.undo, "the undo is not journaled");
-                let is_allowed =
-                    !history.tried.contains(&index) && (own.preventive || history.tried.len() < MAX_PER_EPISODE);
+                let is_allowed = !history.tried.contains(&index)
+                    && (own.preventive || history.tried.len() < MAX_RUNBOOKS_PER_EPISODE);
                 history.require_of_proposers(
                     is_allowed || matches!(authority, RunbookAuthority::Operator(_)),
                     "S6: too many attempts",

@@ -3,7 +3,7 @@
 use super::{Move, Node};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::roster::fixture::subject;
-use zeta_bft_core::protocol::warden::gate::{FleetReport, GateStatus, SlotGrant};
+use zeta_bft_core::protocol::warden::gate::{FleetGateStatus, FleetReport, SlotGrant};
 use zeta_bft_core::protocol::warden::{ReplyTo, WardenAnswer, WardenInput};
 
 impl Node {
@@ -13,7 +13,7 @@ impl Node {
         self.history.executed.clear();
         self.play(moves);
         assert_eq!(self.history.violation, None);
-        assert_eq!(self.history.executed, executed, "{:#?}", self.warden.0.runbook_status());
+        assert_eq!(self.history.executed, executed, "{:#?}", self.warden.0.runbook_overview());
         self
     }
 
@@ -24,7 +24,7 @@ impl Node {
         format!("{:?}", sent.unwrap_or_else(|| panic!("{:#?}", self.pages)))
     }
 
-    pub fn gate(&mut self, grant: Option<SlotGrant>) -> GateStatus {
+    pub fn gate(&mut self, grant: Option<SlotGrant>) -> FleetGateStatus {
         let report = FleetReport { grant, ..FleetReport::default() };
         self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
         let Some(WardenAnswer::Gate(Some(status))) = self.reply.take() else { panic!("the gate did not answer") };
@@ -32,7 +32,7 @@ impl Node {
     }
 
     pub fn open_runbooks(&self) -> usize {
-        self.warden.0.runbook_status().transactions.len()
+        self.warden.0.runbook_overview().transactions.len()
     }
 
     pub fn tunnel(&self) -> UnitState {

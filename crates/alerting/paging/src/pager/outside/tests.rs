@@ -143,5 +143,5 @@ fn alertmanager_hears_an_open_page_every_five_minutes_and_its_end_for_fifteen() 
     let resolved = (15..=30).map(|minute| format!("{minute} resolved"));
     let firing = [2, 7, 12].map(|minute| format!("{minute} firing"));
     assert_eq!(bench.sent, Vec::from_iter(firing.into_iter().chain(resolved)));
-    assert!(bench.watch.is_at_rest());
+    assert!(bench.watch.has_nothing_pending());
 }

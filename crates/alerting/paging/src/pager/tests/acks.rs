@@ -83,14 +83,23 @@ fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
 }
 
 fn page_on(topic: Topic, why: PageTrigger) -> DuePage {
-    DuePage { topic, why, severity: Warning, since_ms: 0, is_only_noticed: false, earlier: None, needs_person: false }
+    DuePage {
+        topic,
+        trigger: why,
+        severity: Warning,
+        since_ms: 0,
+        is_only_noticed: false,
+        earlier_spells: None,
+        needs_person: false,
+    }
 }
 
 #[test]
 fn a_fault_that_comes_and_goes_stays_acknowledged() {
     let mut bench = acknowledged();
     let earlier = Some(BadSpells { since_ms: 0, down_ms: 20_000 });
-    let page = DuePage { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), PageTrigger::Repeat) };
+    let page =
+        DuePage { since_ms: 40_000, earlier_spells: earlier, ..page_on(of_db("still_down"), PageTrigger::Repeat) };
     bench.at(50).queue_page(&page, "db is down".into());
     assert_eq!(reached(&mut bench), WITH_OWN_ACK);
 }
@@ -111,9 +120,10 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
 fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
     let problem = |kind| Problem::new(kind, Severity::Error, "", "");
     let disk = Problem { key: Some("/srv".into()), ..problem(ProblemKind::Disk) };
-    let units = Problem { parts: vec!["a.service".into(), "b.service".into()], ..problem(ProblemKind::UnitFailed) };
+    let units =
+        Problem { affected_items: vec!["a.service".into(), "b.service".into()], ..problem(ProblemKind::UnitFailed) };
     let units = units.with_page_cause(zeta_bft_core::protocol::warden::PageCause::UnitFailed);
-    let listed = [disk, units].map(|problem| problem.to_listed().unwrap());
+    let listed = [disk, units].map(|problem| problem.to_listed_problem().unwrap());
 
     let mut bench = Bench::new();
     for topic in listed.iter().map(|it| &it.topic) {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
-use crate::pager::dispatch::Dispatcher;
+use crate::pager::dispatch::NoticeDispatcher;
 use zeta_bft_alerter::{
     self as alerter, Alerter, AlerterFacts, AlerterSettings, ClockReading, DuePage, NodeFacts, PageTrigger,
 };
@@ -29,12 +29,12 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn new() -> Self {
         let all = vec![Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
-        let routes = PageRoutes { resolving: all.clone(), all, severities: true, ..PageRoutes::default() };
+        let routes = PageRoutes { resolving: all.clone(), all, has_severities: true, ..PageRoutes::default() };
         Self { routes, sent: SentAlerts::default(), queue: DeliveryQueue::default() }
     }
 
-    pub(super) fn at(&mut self, second: u64) -> Dispatcher<'_> {
-        Dispatcher { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
+    pub(super) fn at(&mut self, second: u64) -> NoticeDispatcher<'_> {
+        NoticeDispatcher { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
     pub(super) fn page(
@@ -51,11 +51,11 @@ impl Bench {
         self.at(second).queue_page(
             &DuePage {
                 topic: of_db(cause),
-                why,
+                trigger: why,
                 severity,
                 since_ms,
                 is_only_noticed: false,
-                earlier: None,
+                earlier_spells: None,
                 needs_person: false,
             },
             text,
@@ -144,7 +144,7 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
 
         bench.page(3, "budget_spent", PageTrigger::First, alerter::PageSeverity::Critical, 3000);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
-        assert_eq!((last.topic, last.over_ms, bench.queue.next_attempt()), (of_db("budget_spent"), None, None));
+        assert_eq!((last.topic, last.over_ms, bench.queue.next_attempt_time()), (of_db("budget_spent"), None, None));
     }
 }
 
@@ -181,8 +181,10 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 
     let mut sent = Vec::new();
     for (second, problem) in (0..).zip(each_second) {
-        let node =
-            NodeFacts { listed: problem.iter().filter_map(Problem::to_listed).collect(), ..NodeFacts::default() };
+        let node = NodeFacts {
+            listed_problems: problem.iter().filter_map(Problem::to_listed_problem).collect(),
+            ..NodeFacts::default()
+        };
         for notice in alerter.step(now(second), AlerterFacts { warden: &Default::default(), node: &node }) {
             let what = if let alerter::Notice::Page(page) = notice { page.topic.cause } else { "end".to_owned() };
             sent.push(format!("{second} {what}"));

@@ -84,11 +84,11 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
 fn a_released_alert_keeps_its_labels_when_it_pages_again() {
     let spool = Spool::parse(recorded("pages-news").as_bytes()).unwrap();
     let page = PageMessage::new(spool.alerts[0].topic.clone(), "again".into(), 0);
-    assert!(SentAlerts::default().raise(Timestamp::ZERO, page.clone()).has_service_labels);
+    assert!(SentAlerts::default().record_page(Timestamp::ZERO, page.clone()).has_service_labels);
 
     let mut sent = SentAlerts::default();
     sent.restore(Timestamp::ZERO, spool.alerts);
-    assert!(!sent.raise(Timestamp::ZERO, page).has_service_labels);
+    assert!(!sent.record_page(Timestamp::ZERO, page).has_service_labels);
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub fn publish(paths: &Paths, persona: &PersonaId, growth: Option<DiskGrowth>) -
     }
 }
 
+/// One notice for each place where the wrappers report that their personas' files have grown.
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     // Personas that share a user report the same files.
     let mut by_place = BTreeMap::<_, (Vec<&str>, DiskGrowth)>::new();

@@ -13,6 +13,8 @@ pub(in crate::problems) fn problems(host: &PersonaId, notes: &WrapperNotes) -> i
         .filter_map(|(name, runaway)| Some(runaway_problem(host, &PersonaId::new(name).ok()?, runaway)))
 }
 
+/// The problem of a `persona` whose tick was ended for filling a disk, in the wrapper of `host`. For the host itself it
+/// is only a notice, because the agents report that block. For a guest it is a warning that pages.
 fn runaway_problem(host: &PersonaId, persona: &PersonaId, runaway: &RunawayTick) -> Problem {
     // The next step names no path, because the persona could choose that path.
     let next_step = format!(

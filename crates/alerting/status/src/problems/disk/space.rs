@@ -35,9 +35,10 @@ impl DiskSpace {
     /// Measures the file system that holds `path`. It blocks on a hung mount.
     pub fn measure(path: &Path) -> io::Result<Self> {
         let stats = rustix::fs::statvfs(path)?;
-        let amount = |all: u64, unused: u64, available: u64, size: u64| FreeAndTotal {
-            free: available.saturating_mul(size),
-            total: all.saturating_sub(unused).saturating_add(available).saturating_mul(size),
+        // What is unused but not available is reserved for root, and does not count towards the total.
+        let amount = |all: u64, unused: u64, available: u64, unit_size: u64| FreeAndTotal {
+            free: available.saturating_mul(unit_size),
+            total: all.saturating_sub(unused).saturating_add(available).saturating_mul(unit_size),
         };
 
         Ok(Self {

@@ -4,7 +4,7 @@ use super::{FullDisk, mount_point, paged_directories};
 use crate::problems::SurveyedNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use zeta_bft_alerter::DiskUse;
+use zeta_bft_alerter::DiskDependencies;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 
@@ -17,14 +17,20 @@ pub struct K3sDirectories {
 }
 
 /// Finds the file systems on which the journal, the kubelet and each subject depend. It blocks on a hung mount.
-pub fn find_disk_use(node: &SurveyedNode, k3s: &K3sDirectories) -> DiskUse {
+///
+/// A subject is left out if one of its full file systems gets no page of its own, so that its own page is still sent.
+pub fn find_disk_dependencies(node: &SurveyedNode, k3s: &K3sDirectories) -> DiskDependencies {
     let has_page = |key: &String| {
         paged_directories(&node.paths).into_iter().filter_map(mount_point_key).any(|paged| paged == *key)
     };
     let mut subjects = BTreeMap::new();
 
     for (name, directories) in &k3s.checked {
-        if directories.iter().filter_map(|directory| FullDisk::detect(directory)).all(|disk| has_page(&disk.key())) {
+        if directories
+            .iter()
+            .filter_map(|directory| FullDisk::detect(directory))
+            .all(|disk| has_page(&disk.problem_key()))
+        {
             subjects.insert(name.clone(), mount_point_keys(directories));
         }
     }
@@ -37,7 +43,7 @@ pub fn find_disk_use(node: &SurveyedNode, k3s: &K3sDirectories) -> DiskUse {
         }
     }
 
-    DiskUse { journal: mount_point_key(node.paths.state()), kubelet: mount_point_keys(&k3s.kubelet), subjects }
+    DiskDependencies { journal: mount_point_key(node.paths.state()), kubelet: mount_point_keys(&k3s.kubelet), subjects }
 }
 
 fn mount_point_keys(directories: &[PathBuf]) -> BTreeSet<String> {

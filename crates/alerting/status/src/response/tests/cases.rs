@@ -54,7 +54,13 @@ fn exit(line: &str) -> Option<RunDetails> {
 
 fn finding(cause: &str, advice: Option<&str>, seen: &str) -> Option<QuorumFinding> {
     let advice = advice.map(str::to_owned);
-    Some(QuorumFinding { cause: cause.into(), advice, seen: Some(seen.into()), is_fault: true, has_rule: true })
+    Some(QuorumFinding {
+        cause: cause.into(),
+        advice,
+        evidence_line: Some(seen.into()),
+        is_fault: true,
+        has_rule: true,
+    })
 }
 
 pub(super) fn crashed() -> Example {
@@ -99,7 +105,7 @@ fn lost_services(plan: PlannedRepair) -> Example {
     Example::failing("k3s", Unknown, Reason::WantsHuman)
         .next(Healthy, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)))
         .with_details(SubjectDetails { finding, ..SubjectDetails::default() })
-        .with(|it| it.facts.plan = Some(plan))
+        .with(|it| it.facts.planned_repair = Some(plan))
 }
 
 fn of_ladder() -> Vec<(&'static str, Example)> {
@@ -220,7 +226,7 @@ fn without_repair() -> Vec<(&'static str, Example)> {
             crashed().next(Healthy, restrained(Restraint::NeedsStopped("db.service".into()), exit)),
         ),
         ("The unit forbids a restart", crashed().next(Healthy, restrained(Restraint::PreventsRestart, exit))),
-        ("A timer's job has failed", crashed().next(Healthy, restrained(Restraint::Job, exit))),
+        ("A timer's job has failed", crashed().next(Healthy, restrained(Restraint::TimerJob, exit))),
         (
             "A unit that it requires has failed",
             Example::failing("shop", Operator, Reason::Dependency).next(StateName::Operator, none(left_down)),
@@ -236,7 +242,7 @@ fn without_repair() -> Vec<(&'static str, Example)> {
 }
 
 fn of_probes() -> Vec<(&'static str, Example)> {
-    let unavailable = || unanswered("status 503").next(Healthy, restrained(Restraint::Unavailable, None));
+    let unavailable = || unanswered("status 503").next(Healthy, restrained(Restraint::AnswersWithError, None));
     let slow_start = restrained(Restraint::SlowStart { until: in_minutes(5) }, None);
 
     vec![
@@ -301,7 +307,10 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
             NextAction::NoRepair(RepairObstacle::Environment { reason: Some(Reason::Setup), stays_down: false }),
         )
         .with_details(edit)
-        .with(|it| it.facts.plan = Some(PlannedRepair::Runbook { name: "roll-back-config".into(), at: in_minutes(9) }));
+        .with(|it| {
+            it.facts.planned_repair =
+                Some(PlannedRepair::Runbook { name: "roll-back-config".into(), at: in_minutes(9) })
+        });
 
     let damage = finding("The datastore is damaged", Some("Restore a snapshot."), "database disk image is malformed");
     let copied = Example::failing("k3s", Operator, Reason::Stopped)
@@ -328,7 +337,7 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
         ),
         ("Only the budget prevents the trial restart", blocked(RestartBlocker::Budget(budget))),
         ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
-        ("The agents object to the trial restart", blocked(RestartBlocker::Agents(RestartObjection::Edited))),
+        ("The agents object to the trial restart", blocked(RestartBlocker::AgentsObject(RestartObjection::Edited))),
         ("Services failed briefly, and each probe since is doubtful", doubted),
         ("A start does not finish", starting),
         ("A runbook is planned", bad_edit),

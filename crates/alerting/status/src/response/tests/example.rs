@@ -5,7 +5,7 @@ use crate::page_text::PageText;
 use crate::problems::Problem;
 use crate::prospect::RepairProspect;
 use crate::response::details::SubjectDetails;
-use crate::response::{PageInDelivery, SubjectSituation, respond};
+use crate::response::{PageInDelivery, SubjectSituation, decide_response};
 use crate::site::LocalSetup;
 use crate::tracker::ProblemTracker;
 use crate::{ViewContext, view_without_status};
@@ -56,16 +56,16 @@ impl Example {
             health: SubjectHealth::Works,
             is_held: false,
             outage: None,
-            recoveries: 0,
+            recovery_count: 0,
             fault: None,
             is_fault_past: false,
-            next: NextAction::Nothing,
+            next_action: NextAction::Nothing,
             cool_down_left: Duration::ZERO,
             is_at_shared_limit: false,
             has_approval_step: false,
-            plan: None,
+            planned_repair: None,
             setbacks: Vec::new(),
-            orders: 0,
+            operator_order_count: 0,
             restarts: None,
             runs: Default::default(),
             start_grace: None,
@@ -100,7 +100,7 @@ impl Example {
     pub(super) fn next(mut self, state: StateName, next: NextAction) -> Self {
         self.status.state = state;
         self.status.held_by = if let NextAction::Paused { by, .. } = next { Some(by) } else { None };
-        self.facts.next = next;
+        self.facts.next_action = next;
         self
     }
 
@@ -128,7 +128,7 @@ impl Example {
     pub(super) fn page(&self) -> (PageCause, PageText) {
         let facts = WardenFacts { subjects: vec![self.facts.clone()], ..WardenFacts::default() };
         let (page, now_ms) = first_page(&facts);
-        let page = DuePage { earlier: self.earlier, ..page };
+        let page = DuePage { earlier_spells: self.earlier, ..page };
         let cause = page.topic.known_cause().expect("the alerter has paged with it");
 
         let site = LocalSetup::from_policy(Some(&self.policy), true);
@@ -138,13 +138,13 @@ impl Example {
         let overview = NodeOverview::decode(overview.encode());
         let NodeOverview { view, problems, .. } = &overview;
         let subject = &view.subjects[0];
-        let listed = overview.state_problem(&subject.name).and_then(|problem| problem.prospect.clone());
+        let listed = overview.health_or_repair_problem(&subject.name).and_then(|problem| problem.prospect.clone());
         let prospect = &listed.unwrap_or_else(|| RepairProspect::from_view(view, subject, &site));
 
-        let span = Some(crate::span::OutageSpan { since_ms: page.since_ms, earlier: page.earlier });
+        let span = Some(crate::span::OutageSpan { since_ms: page.since_ms, earlier_spells: page.earlier_spells });
         let page = Some(PageInDelivery { cause, outage: queued.outage.as_ref() });
-        let situation = SubjectSituation { view, subject, prospect, problems, site: &site, span, page, now_ms };
-        let response = respond(situation, Some(&self.details));
+        let situation = SubjectSituation { view, subject, prospect, problems, setup: &site, span, page, now_ms };
+        let response = decide_response(situation, Some(&self.details));
         (cause, PageText::from_response(queued, &response, now_ms))
     }
 
@@ -156,21 +156,34 @@ impl Example {
         let NodeOverview { view, problems, .. } = &overview;
 
         let subject = &view.subjects[0];
-        let problem = overview.state_problem(&subject.name).expect("it has a problem");
+        let problem = overview.health_or_repair_problem(&subject.name).expect("it has a problem");
         let prospect = problem.prospect.as_ref().expect("the warden has its facts");
-        let situation =
-            SubjectSituation { view, subject, prospect, problems, site, span: None, page: None, now_ms: START_MS };
-        respond(situation, Some(&self.details)).apply_to_problem(problem.clone())
+        let situation = SubjectSituation {
+            view,
+            subject,
+            prospect,
+            problems,
+            setup: site,
+            span: None,
+            page: None,
+            now_ms: START_MS,
+        };
+        decide_response(situation, Some(&self.details)).apply_to_problem(problem.clone())
     }
 
     pub(super) fn overview(&self, facts: &WardenFacts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
         let tracker = ProblemTracker::new(site.clone(), Timestamp::ZERO);
-        tracker.set_surveyed(self.others.clone());
+        tracker.set_surveyed_problems(self.others.clone());
         tracker.set_facts(facts.clone());
 
         let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
-        let at =
-            ViewContext { roster: &roster(), policy: &self.policy, isolation: true, disk_trouble: false, now: now() };
+        let at = ViewContext {
+            roster: &roster(),
+            policy: &self.policy,
+            is_isolated: true,
+            has_disk_trouble: false,
+            now: now(),
+        };
         let last = self.details.receipts.iter().flatten().last().map(|last| ActionView {
             at: last.at.clone(),
             outcome: "ok".into(),

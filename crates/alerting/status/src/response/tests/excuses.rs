@@ -25,8 +25,13 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
         Example::failing("shop", FaultClass::Unknown, reason).with(|it| it.facts.health = SubjectHealth::Unproven)
     };
     let seen = Some("no answer within 5s".to_owned());
-    let finding =
-        Some(QuorumFinding { cause: "The probe fails".into(), advice: None, seen, is_fault: true, has_rule: true });
+    let finding = Some(QuorumFinding {
+        cause: "The probe fails".into(),
+        advice: None,
+        evidence_line: seen,
+        is_fault: true,
+        has_rule: true,
+    });
     let hung = unproven(Reason::ProbeFailed).with_details(SubjectDetails { finding, ..SubjectDetails::default() });
 
     vec![
@@ -53,7 +58,7 @@ fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_p
     assert_eq!(warning.text, "shop has been reloading for over 10 min, and gets no repair until that ends");
     assert_eq!(warning.page_cause(), Some(PageCause::Stalled));
 
-    let known = [(warning.to_listed().unwrap().topic, 0)].into();
+    let known = [(warning.to_listed_problem().unwrap().topic, 0)].into();
     assert_eq!(warning_after(0, &known), Some(warning));
 }
 
@@ -73,7 +78,7 @@ fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
             ..WardenFacts::default()
         };
         let problems = example.overview(&facts, &LocalSetup::default(), START_MS).problems;
-        let listed = problems.iter().find_map(Problem::to_listed).unwrap();
+        let listed = problems.iter().find_map(Problem::to_listed_problem).unwrap();
         assert_eq!((listed.since_ms, listed.is_start_known), expected);
     }
 }

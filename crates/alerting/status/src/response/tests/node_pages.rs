@@ -16,7 +16,7 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageTex
     let stalled = Some(JournalFault::Stalled(Duration::from_secs(30)));
 
     let cases = [
-        ("a write to the journal hangs", WardenFacts { journal: stalled, ..none() }),
+        ("a write to the journal hangs", WardenFacts { journal_fault: stalled, ..none() }),
         ("systemd does not answer", WardenFacts { blindness: Some(Blindness::NoUnitStates), ..none() }),
         ("too few agents vote", WardenFacts { blindness: Some(Blindness::TooFewVoters), ..none() }),
         ("most subjects seem down", WardenFacts { is_mass_accused: true, ..none() }),

@@ -19,20 +19,20 @@ fn checks(samples: &str, has_timer: bool) -> Vec<CheckedWarnings> {
         if "XZ".contains(letter) {
             let result = if letter == 'X' { "exit-code" } else { "success" };
             let exit = (letter == 'X').then_some(LastExit::Code(3));
-            let end = OtherDetails { result: result.into(), exit, ..OtherDetails::default() };
+            let end = UnwatchedUnitDetails { result: result.into(), exit, ..UnwatchedUnitDetails::default() };
             failures.record_run_ends(failures.restarting_units().into_iter().map(|unit| (unit, end.clone())).collect());
         }
 
         let (phase, result) = match letter {
-            'F' => (OtherUnitPhase::Failed, "exit-code"),
-            'a' => (OtherUnitPhase::AwaitsRestart, "exit-code"),
-            'z' | 'n' => (OtherUnitPhase::AwaitsRestart, "success"),
-            'c' => (OtherUnitPhase::Changing, "success"),
-            'r' | 'R' | 'X' | 'Z' => (OtherUnitPhase::Running, "success"),
-            _ => return failures.check(at(minute), minute * 60_000, Vec::new(), &subjects),
+            'F' => (UnwatchedUnitPhase::Failed, "exit-code"),
+            'a' => (UnwatchedUnitPhase::AwaitsRestart, "exit-code"),
+            'z' | 'n' => (UnwatchedUnitPhase::AwaitsRestart, "success"),
+            'c' => (UnwatchedUnitPhase::Changing, "success"),
+            'r' | 'R' | 'X' | 'Z' => (UnwatchedUnitPhase::Running, "success"),
+            _ => return failures.check_for_warnings(at(minute), minute * 60_000, Vec::new(), &subjects),
         };
 
-        let details = OtherDetails {
+        let details = UnwatchedUnitDetails {
             changed_at: at(minute),
             result: result.into(),
             exit: (result != "success").then_some(LastExit::Code(3)),
@@ -40,8 +40,8 @@ fn checks(samples: &str, has_timer: bool) -> Vec<CheckedWarnings> {
             has_timer,
             linked: vec!["postgresql.service".into(), "dbus.socket".into()],
         };
-        let unit = OtherUnit { name: "x.service".into(), phase, restarts, details: Some(details) };
-        failures.check(at(minute), minute * 60_000, vec![unit], &subjects)
+        let unit = UnwatchedUnit { name: "x.service".into(), phase, restarts, details: Some(details) };
+        failures.check_for_warnings(at(minute), minute * 60_000, vec![unit], &subjects)
     };
     (0..).zip(samples.chars()).map(check).collect()
 }
@@ -105,12 +105,13 @@ fn a_warning_is_dated_from_the_first_failure_and_says_when_the_unit_runs_again()
 #[test]
 fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
     let old = |name: &str, phase| {
-        let details = OtherDetails { result: "signal".into(), ..OtherDetails::default() };
-        OtherUnit { name: name.into(), phase, restarts: 5, details: Some(details) }
+        let details = UnwatchedUnitDetails { result: "signal".into(), ..UnwatchedUnitDetails::default() };
+        UnwatchedUnit { name: name.into(), phase, restarts: 5, details: Some(details) }
     };
-    let sample = vec![old("failed.service", OtherUnitPhase::Failed), old("recovered.service", OtherUnitPhase::Running)];
+    let sample =
+        vec![old("failed.service", UnwatchedUnitPhase::Failed), old("recovered.service", UnwatchedUnitPhase::Running)];
 
-    let checked = UnitFailureTracker::new(at(0), WAIT).check(at(0), 0, sample, &BTreeMap::new());
+    let checked = UnitFailureTracker::new(at(0), WAIT).check_for_warnings(at(0), 0, sample, &BTreeMap::new());
     assert_eq!(Vec::from_iter(checked.warnings.iter().map(|it| it.key.as_str())), ["failed.service"]);
     assert_eq!(checked.undecided, [""; 0]);
     assert_eq!(checked.warnings[0].since_ms, None, "it was restarted, so it may have failed before that");

@@ -12,7 +12,7 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use zeta_bft_host::files::{is_blank, is_key_or_certificate};
+use zeta_bft_host::files::{is_empty_or_zeroed, is_key_or_certificate};
 
 /// Limit on the entries in one directory, and on the files in one copy.
 const MAX_ENTRIES: usize = 100_000;
@@ -23,23 +23,25 @@ const MAX_DEPTH: usize = 32;
 /// them. A file that has only zeros counts as empty.
 ///
 /// After an error, files already moved stay moved, and the message lists them.
-pub(super) fn move_empty_credentials(place: &AsideTarget) -> Result<String, RungError> {
+pub(super) fn move_empty_credentials(target: &AsideTarget) -> Result<String, RungError> {
     let mut moved = Vec::new();
-    let done = open_directory(&place.directory, &place.name)
-        .and_then(|directory| move_empty_credentials_in(&directory, &place.real, true, &mut moved));
+    let result = open_directory(&target.directory, &target.name)
+        .and_then(|directory| move_empty_credentials_in(&directory, &target.real, true, &mut moved));
     let moved_list = moved.join(", ");
-    match done {
+    match result {
         Ok(()) if moved.is_empty() => {
-            Ok(format!("no empty key, certificate or kubeconfig in {}", place.real.display()))
+            Ok(format!("no empty key, certificate or kubeconfig in {}", target.real.display()))
         }
         Ok(()) => Ok(moved_list),
-        Err(error) if moved.is_empty() => Err(place.aside_error(error)),
+        Err(error) if moved.is_empty() => Err(target.aside_error(error)),
         Err(error) => {
-            Err(place.aside_error(io::Error::new(error.kind(), format!("{error}; already moved: {moved_list}"))))
+            Err(target.aside_error(io::Error::new(error.kind(), format!("{error}; already moved: {moved_list}"))))
         }
     }
 }
 
+/// Moves aside the empty or zeroed credentials in `directory`, whose path is `path`, and appends `OLD -> NEW` to
+/// `moved` for each. With `recurse`, it also searches the direct subdirectories.
 fn move_empty_credentials_in(
     directory: &OwnedFd,
     path: &Path,
@@ -50,8 +52,9 @@ fn move_empty_credentials_in(
         let path = path.join(&name);
         let Some(stat) = stat_entry(directory, &name)? else { continue };
         let kind = FileType::from_raw_mode(stat.st_mode);
-        let is_zeroed =
-            || fs::openat(directory, &name, READ_FLAGS, Mode::empty()).is_ok_and(|file| is_blank(file.into()));
+        let is_zeroed = || {
+            fs::openat(directory, &name, READ_FLAGS, Mode::empty()).is_ok_and(|file| is_empty_or_zeroed(file.into()))
+        };
 
         if recurse && kind.is_dir() {
             move_empty_credentials_in(&open_directory(directory, &name)?, &path, false, moved)?;
@@ -72,7 +75,7 @@ struct TreeTotals {
     /// The number of symbolic links. They are not copied, although their targets may hold data.
     links: usize,
     /// The number of sockets, pipes and devices. They are not copied.
-    others: usize,
+    special_files: usize,
 }
 
 /// Copies a directory tree to a new sibling directory that only root can read. Links, sockets, pipes and devices are
@@ -81,8 +84,8 @@ struct TreeTotals {
 /// # Errors
 /// [`RungError::NoRoom`] if the parent directory's file system, which receives the copy, has less free space than twice
 /// the tree's size. After any error the partial copy is removed.
-pub(super) fn copy(place: &AsideTarget) -> Result<String, RungError> {
-    copy_if_space_allows(place, free_bytes)
+pub(super) fn copy(target: &AsideTarget) -> Result<String, RungError> {
+    copy_if_space_allows(target, free_bytes)
 }
 
 fn free_bytes(directory: &OwnedFd) -> io::Result<u64> {
@@ -92,40 +95,44 @@ fn free_bytes(directory: &OwnedFd) -> io::Result<u64> {
 
 /// Opens the directory and measures its contents. Fails if a copy would use more than half of the free disk space.
 fn open_if_copy_fits(
-    place: &AsideTarget,
-    free: impl Fn(&OwnedFd) -> io::Result<u64>,
+    target: &AsideTarget,
+    read_free_bytes: impl Fn(&OwnedFd) -> io::Result<u64>,
 ) -> Result<(OwnedFd, TreeTotals), RungError> {
-    let failed = |error| place.aside_error(error);
-    let source = open_directory(&place.directory, &place.name).map_err(failed)?;
-    let mut content = TreeTotals::default();
-    measure_tree(&source, MAX_DEPTH, &mut content).map_err(failed)?;
-    let bytes = content.bytes;
-    let free = free(&place.directory).map_err(failed)?;
+    let failed = |error| target.aside_error(error);
+    let source = open_directory(&target.directory, &target.name).map_err(failed)?;
+    let mut totals = TreeTotals::default();
+    measure_tree(&source, MAX_DEPTH, &mut totals).map_err(failed)?;
+    let bytes = totals.bytes;
+    let free = read_free_bytes(&target.directory).map_err(failed)?;
     if free / 2 < bytes {
-        return Err(RungError::NoRoom { path: place.real.clone(), bytes, free });
+        return Err(RungError::NoRoom { path: target.real.clone(), bytes, free });
     }
-    Ok((source, content))
+    Ok((source, totals))
 }
 
-fn copy_if_space_allows(place: &AsideTarget, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<String, RungError> {
-    let (source, content) = open_if_copy_fits(place, free)?;
+/// Copies the directory under a temporary name, renames the copy once it is complete, and returns a summary.
+fn copy_if_space_allows(
+    target: &AsideTarget,
+    read_free_bytes: impl Fn(&OwnedFd) -> io::Result<u64>,
+) -> Result<String, RungError> {
+    let (source, totals) = open_if_copy_fits(target, read_free_bytes)?;
 
-    let name = aside_name(&place.name);
+    let name = aside_name(&target.name);
     let mut unfinished = name.clone();
     unfinished.push(".unfinished");
-    let copied = copy_tree(&source, &place.directory, &unfinished, MAX_DEPTH)
-        .and_then(|()| Ok(fs::renameat(&place.directory, &unfinished, &place.directory, &name)?));
+    let copied = copy_tree(&source, &target.directory, &unfinished, MAX_DEPTH)
+        .and_then(|()| Ok(fs::renameat(&target.directory, &unfinished, &target.directory, &name)?));
     if let Err(error) = copied {
         // Remove the partial copy without following symbolic links. The path goes through the parent directory's open
         // descriptor, and `remove_dir_all` does not follow links below it.
-        let partial_copy = Path::new("/proc/self/fd").join(place.directory.as_raw_fd().to_string()).join(&unfinished);
+        let partial_copy = Path::new("/proc/self/fd").join(target.directory.as_raw_fd().to_string()).join(&unfinished);
         let _ = std::fs::remove_dir_all(partial_copy);
-        return Err(place.aside_error(error));
+        return Err(target.aside_error(error));
     }
 
-    let from = place.real.display();
-    let to = place.real.with_file_name(name);
-    let TreeTotals { files, bytes, links, others } = content;
+    let from = target.real.display();
+    let to = target.real.with_file_name(name);
+    let TreeTotals { files, bytes, links, special_files: others } = totals;
     let left_out = if others == 0 { String::new() } else { format!(", {others} special files skipped") };
     let incomplete = match links {
         0 => String::new(),
@@ -134,20 +141,20 @@ fn copy_if_space_allows(place: &AsideTarget, free: impl Fn(&OwnedFd) -> io::Resu
     Ok(format!("{from} -> {} ({files} files, {bytes} bytes{left_out}){incomplete}", to.display()))
 }
 
-/// Adds the files in `directory`, and in up to `depth` levels below it, to `content`.
-fn measure_tree(directory: &OwnedFd, depth: usize, content: &mut TreeTotals) -> io::Result<()> {
+/// Adds the files in `directory`, and in up to `levels_left` levels below it, to `totals`.
+fn measure_tree(directory: &OwnedFd, levels_left: usize, totals: &mut TreeTotals) -> io::Result<()> {
     for name in list_names(directory)? {
         let Some(stat) = stat_entry(directory, &name)? else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => measure_tree(&open_directory(directory, &name)?, descend(depth)?, content)?,
+            FileType::Directory => measure_tree(&open_directory(directory, &name)?, descend(levels_left)?, totals)?,
             FileType::RegularFile => {
-                content.files += 1;
-                content.bytes = content.bytes.saturating_add(u64::try_from(stat.st_size).unwrap_or_default());
+                totals.files += 1;
+                totals.bytes = totals.bytes.saturating_add(u64::try_from(stat.st_size).unwrap_or_default());
             }
-            FileType::Symlink => content.links += 1,
-            _ => content.others += 1,
+            FileType::Symlink => totals.links += 1,
+            _ => totals.special_files += 1,
         }
-        if content.files + content.links + content.others > MAX_ENTRIES {
+        if totals.files + totals.links + totals.special_files > MAX_ENTRIES {
             return Err(too_many_files_error());
         }
     }
@@ -155,13 +162,13 @@ fn measure_tree(directory: &OwnedFd, depth: usize, content: &mut TreeTotals) -> 
 }
 
 /// Copies the content of `source` to the new directory `name` in `parent`.
-fn copy_tree(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, depth: usize) -> io::Result<()> {
+fn copy_tree(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, levels_left: usize) -> io::Result<()> {
     fs::mkdirat(parent, name, Mode::RWXU)?;
     let target = open_directory(parent, name)?;
     for name in list_names(source)? {
         let Some(stat) = stat_entry(source, &name)? else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => copy_tree(&open_directory(source, &name)?, &target, &name, descend(depth)?)?,
+            FileType::Directory => copy_tree(&open_directory(source, &name)?, &target, &name, descend(levels_left)?)?,
             FileType::RegularFile => copy_file(source, &target, &name)?,
             _ => {}
         }
@@ -217,9 +224,11 @@ fn list_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// The nesting that is still allowed one level further down. Fails if `depth` is used up.
-fn descend(depth: usize) -> io::Result<usize> {
-    depth.checked_sub(1).ok_or_else(|| io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")))
+/// The nesting that is still allowed one level further down. Fails if `levels_left` is used up.
+fn descend(levels_left: usize) -> io::Result<usize> {
+    levels_left
+        .checked_sub(1)
+        .ok_or_else(|| io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")))
 }
 
 fn too_many_files_error() -> io::Error {

@@ -22,7 +22,7 @@ struct Scene {
     recorder: OutageRecorder,
     facts: WardenFacts,
     now: u64,
-    writes: Vec<DueWrite>,
+    writes: Vec<WriteDestination>,
 }
 
 const fn ms(seconds: u64) -> u64 {
@@ -185,7 +185,7 @@ fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_t
     for _ in 0..10 {
         scene.play(&[(Unproven, 2), (Works, 58)]);
     }
-    assert!(!scene.writes.contains(&DueWrite::PublishAndStore));
+    assert!(!scene.writes.contains(&WriteDestination::PublishAndStore));
     assert_eq!(scene.periods(), [(UptimeState::Up, 0, 610)]);
 
     scene.play(&[(Unproven, 2), (Down, 28), (Works, 10), (Unproven, 60), (Works, 10)]);
@@ -415,7 +415,7 @@ fn a_quiet_node_stores_the_record_once_an_hour() {
     scene.writes.clear();
     scene.pass(2 * DAY);
 
-    assert_eq!(scene.writes.iter().filter(|write| **write == DueWrite::PublishAndStore).count(), 48);
+    assert_eq!(scene.writes.iter().filter(|write| **write == WriteDestination::PublishAndStore).count(), 48);
     assert_eq!(scene.writes.len(), 2 * 24 * 60, "the copy is renewed each minute");
 }
 

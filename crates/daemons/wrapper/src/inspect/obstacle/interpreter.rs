@@ -46,9 +46,9 @@ async fn needed_runtimes(job: &TickJob, runner: &CommandRunner<'_>, program: &Pr
     names
 }
 
-/// Runs the interpreter `name` with `--version`, and returns an error line if that shows it to be broken.
-async fn probe_start_error(name: &str, runner: &CommandRunner<'_>) -> Option<String> {
-    let path = ProgramFile::find(name, runner.working_dir).await?.path.display().to_string();
+/// Runs the interpreter `interpreter` with `--version`, and returns an error line if that shows it to be broken.
+async fn probe_start_error(interpreter: &str, runner: &CommandRunner<'_>) -> Option<String> {
+    let path = ProgramFile::find(interpreter, runner.working_dir).await?.path.display().to_string();
     let run = runner.run_check(&[path.clone(), "--version".to_owned()], probe::TIME_LIMIT).await?;
 
     let error = match (run.ended, run.error_line()) {

@@ -2,7 +2,7 @@
 //!
 //! The tick must have run into the lock, and the lock must have outlasted both the wait before the tick and the tick.
 
-use crate::inspect::stale_lock::{MIN_AGE, StaleLock, check_staleness};
+use crate::inspect::stale_lock::{MIN_AGE, StaleLock, find_stale_lock_at};
 use crate::run::FinishedTick;
 use std::env;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use zeta_bft_rollback::home::{cli_home, path_variable};
 
 /// Finds the stale lock that blocks this tick.
 ///
-/// `known` remembers a lock that an otherwise good tick ran into. That lock blocks every good tick until it is gone.
-/// Otherwise, a persona that commits only now and then would cause a new page each time.
+/// `remembered` holds a lock that an otherwise good tick ran into. That lock blocks every good tick until it is
+/// gone. Otherwise, a persona that commits only now and then would cause a new page each time.
 pub(super) async fn find_stale(
     settings: &PersonaSettings,
     finished: &FinishedTick,
-    known: &mut Option<StaleLock>,
+    remembered: &mut Option<StaleLock>,
 ) -> Option<StaleLock> {
-    let is_good = finished.report.reading.fault.is_none();
+    let is_good = finished.report.classification.fault.is_none();
     let suspects = suspected_locks(settings, finished);
-    let earlier = if is_good { known.take() } else { None };
+    let earlier = if is_good { remembered.take() } else { None };
     if suspects.is_empty() && earlier.is_none() {
         return None;
     }
@@ -30,7 +30,7 @@ pub(super) async fn find_stale(
     let working_dir = settings.working_dir.clone().or_else(|| env::current_dir().ok())?;
     let min_age = MIN_AGE.min(settings.tick_interval) + finished.run.duration;
     let search = tokio::task::spawn_blocking(move || {
-        let check = |path: &PathBuf| check_staleness(&working_dir.join(path), &working_dir, min_age);
+        let check = |path: &PathBuf| find_stale_lock_at(&working_dir.join(path), &working_dir, min_age);
         if let Some(lock) = earlier
             && check(&lock.path).as_ref() == Some(&lock)
         {
@@ -41,22 +41,23 @@ pub(super) async fn find_stale(
 
     let found = search.await.ok()?;
     if is_good {
-        known.clone_from(&found);
+        remembered.clone_from(&found);
     }
     found
 }
 
-/// The locks that the tick may have run into.
+/// The locks that the tick may have run into: the CLI's login lock after an OAuth error, or else the lock files that
+/// its output names. An environment fault, other than one of the setup, has no such suspects.
 fn suspected_locks(settings: &PersonaSettings, finished: &FinishedTick) -> Vec<PathBuf> {
     let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
     if is_about_login
         && let Some(adapter) = settings.likely_cli().map(preset::adapter)
-        && let Some(lock) = adapter.login.lock
+        && let Some(lock) = adapter.login.refresh_lock
     {
         return vec![adapter.files.user_dir.path(&cli_home(), path_variable).join(lock)];
     }
 
-    let reading = finished.report.reading;
+    let reading = finished.report.classification;
     if reading.fault == Some(FaultClass::Environment) && reading.reason != Reason::Setup {
         return Vec::new();
     }

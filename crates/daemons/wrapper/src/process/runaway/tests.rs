@@ -34,7 +34,12 @@ fn ended_at(case: Case) -> Option<u64> {
     (1..600).find(|&second| {
         let file = OpenFile { link: "log".into(), bytes: (case.file)(second) * MIB, age: case.age };
         let files = BTreeMap::from([(FileId { device: 1, inode: 1 }, file)]);
-        samples.push(WriteSample { at: at(second), files, stored: (case.written)(second) * MIB, written: u64::MAX });
+        samples.push(WriteSample {
+            at: at(second),
+            files,
+            bytes_to_storage: (case.written)(second) * MIB,
+            bytes_written: u64::MAX,
+        });
         disks.record(space(second));
 
         let disk = DiskChange { before: disks.emptiest_sample(1).unwrap(), now: space(second), is_tmpfs: false };

@@ -17,9 +17,10 @@ pub(crate) struct CliFilesStamp(u64);
 /// `None` if there is no such program.
 pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<CliFilesStamp> {
     let program = ProgramFile::find(name, working_dir).await?;
-    let started =
+    let exec_words =
         program.shell_commands().flat_map(|words| words.into_iter().skip_while(|word| word != "exec").skip(1));
-    let names: Vec<_> = program.interpreter().map(str::to_owned).into_iter().chain(started.take(MAX_WORDS)).collect();
+    let names: Vec<_> =
+        program.interpreter().map(str::to_owned).into_iter().chain(exec_words.take(MAX_WORDS)).collect();
 
     let mut helpers = Vec::new();
     for name in names {

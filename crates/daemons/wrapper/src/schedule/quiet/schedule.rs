@@ -7,7 +7,7 @@ use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::{ProblemKind, Severity};
 
 /// The most ticks that changes of the node's problems cause within one `quiet_interval`.
-const MAX_UPDATES: usize = 6;
+const MAX_TICKS_FOR_CHANGES: usize = 6;
 
 /// The kind and subject of each problem that degrades the node. Texts are left out, because they hold ages and counts.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,7 +53,7 @@ impl QuietSchedule {
         self.was_outdated = is_outdated;
 
         self.updates.retain(is_recent);
-        let needs_update = stays_outdated && self.updates.len() < MAX_UPDATES;
+        let needs_update = stays_outdated && self.updates.len() < MAX_TICKS_FOR_CHANGES;
         if needs_update {
             self.updates.push(now);
             self.demand_tick();
@@ -66,6 +66,8 @@ impl QuietSchedule {
         self.last_tick = None;
     }
 
+    /// Records a finished tick and the `problems` with which it began. After a failure, the next ticks are due until
+    /// enough in a row are good.
     pub fn record_tick(&mut self, now: Timestamp, problems: ProblemSet, is_good: bool) {
         self.last_tick = Some(now);
         self.good_ticks_needed = if is_good { self.good_ticks_needed.saturating_sub(1) } else { RECOVERY_TICKS };

@@ -10,20 +10,21 @@ use zeta_bft_posts::memory::workspace::TickWorkspace;
 use zeta_bft_posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
 use zeta_bft_posts::settings::{PersonaProfile, PostsConfig};
 
-/// Builds the tick's job from the wrapper's `own`, and its [`introduction`]. `None` if the configuration does not allow
-/// this tick in this wrapper.
+/// Builds the job of a tick that a guard post requests, from the wrapper's `own_job`, and its [`introduction`]. It sets
+/// the tick's environment and, unless the wrapper's own command is run as it is, builds the CLI's command line. `None`
+/// if the configuration does not allow this tick in this wrapper.
 pub(super) fn build_job(
     config: &PostsConfig,
-    own: &TickJob,
+    own_job: &TickJob,
     tick: &TickName,
     token: Option<&str>,
     workspace: &TickWorkspace,
 ) -> Option<(TickJob, String)> {
-    let name = own.persona.as_str();
+    let name = own_job.persona.as_str();
     let placement = config.plan.find_placement(name, tick)?;
     let profile = config.profiles.get(&tick.persona)?;
-    let line = &placement.model_line;
-    let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
+    let model_line = &placement.model_line;
+    let model = placement.tier.and_then(|tier| config.catalogue.models.get(model_line)?.get(&tier));
 
     let variables = [
         ("ZETA_BFT_POST", Some(tick.post.to_string().into())),
@@ -31,7 +32,7 @@ pub(super) fn build_job(
         ("ZETA_BFT_MEMORY", Some(workspace.memory_dir().into())),
         ("ZETA_BFT_BRIEF", Some(workspace.brief_file().into())),
         ("ZETA_BFT_DIAGNOSIS", Some(workspace.diagnosis_file().into())),
-        ("ZETA_BFT_MODEL_LINE", Some(line.into())),
+        ("ZETA_BFT_MODEL_LINE", Some(model_line.into())),
         ("ZETA_BFT_TIER", tick.tier.as_ref().map(Into::into)),
         ("ZETA_BFT_MODEL", model.map(Into::into)),
         ("ZETA_BFT_PROMPT", profile.prompt.as_ref().map(Into::into)),
@@ -40,9 +41,9 @@ pub(super) fn build_job(
         ("GIT_COMMITTER_NAME", Some(profile.git_name.clone().into())),
         ("GIT_COMMITTER_EMAIL", Some(profile.git_email.clone().into())),
     ];
-    let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
+    let token = profile.token_for_vendor(model_line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
 
-    let reporting = if placement.own { own.reporting } else { profile.reporting };
+    let reporting = if placement.own { own_job.reporting } else { profile.reporting };
     let introduction = introduction(&tick.persona, profile, workspace);
     let role = if placement.own {
         TickRole::Own
@@ -54,18 +55,18 @@ pub(super) fn build_job(
     let mut job = TickJob {
         persona: PersonaId::new(&tick.persona).ok()?,
         role,
-        limit: profile.tick_limit.min(own.limit),
+        time_limit: profile.tick_limit.min(own_job.time_limit),
         // A `command` has no prompt that could take the brief.
         reporting: ReportingSettings { brief: false, ..reporting },
         env: variables.into_iter().chain(token).filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
-        ..own.clone()
+        ..own_job.clone()
     };
 
     let is_members_harness =
         config.catalogue.members.iter().any(|member| member.name == name && member.harnesses[0] == tick.harness);
     let preset = if is_members_harness { config.presets.get(name) } else { None };
     let harness = match preset {
-        Some(preset) if preset.is_command && placement.own => return Some((job, introduction)),
+        Some(preset) if preset.is_from_command && placement.own => return Some((job, introduction)),
         Some(preset) => preset.harness,
         None if is_members_harness => return Some((job, introduction)),
         None => Harness::from_name(&tick.harness)?,
@@ -77,16 +78,16 @@ pub(super) fn build_job(
 
     // The default prompt depends on the permissions, because for some CLIs it must tell the model not to run shell
     // commands.
-    let default = preset::default_prompt_for(
+    let default_prompt = preset::default_prompt_for(
         harness,
         &PresetOptions { permissions, extra_args: &extra_args, ..PresetOptions::default() },
     );
-    let pointer = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
+    let brief_hint = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
     let task = match profile.prompt.as_deref() {
         Some(prompt) if prompt != preset::default_prompt(harness) => prompt,
-        _ => default,
+        _ => default_prompt,
     };
-    let prompt = format!("{}\n\n{pointer}: {}\n{introduction}", task, workspace.brief_file().display());
+    let prompt = format!("{}\n\n{brief_hint}: {}\n{introduction}", task, workspace.brief_file().display());
 
     let preset_model = preset.and_then(|preset| preset.model.as_ref());
     let invocation = PresetOptions {
@@ -104,7 +105,7 @@ pub(super) fn build_job(
     job.is_preset = true;
     job.reporting = reporting;
     if !is_members_harness {
-        job.probe = Some(harness.probe(None));
+        job.version_probe = Some(harness.probe(None));
     }
     Some((job, introduction))
 }

@@ -27,7 +27,7 @@ pub(crate) struct HostService {
 impl HostService {
     /// Checks that the caller runs as the posts' user. Under `zeta-bft up` all processes share one user, so the caller
     /// must be a post's main process.
-    async fn check_caller(&self, caller: PeerProcess) -> Result<(), Status> {
+    async fn require_guard_post(&self, caller: PeerProcess) -> Result<(), Status> {
         let is_post = match self.host.config.uid {
             Some(uid) => caller.uid == uid,
             None => self.is_main_process_of_post(caller).await,
@@ -37,20 +37,21 @@ impl HostService {
 
     /// Asks `zeta-bft up` whether the caller is the main process of a guard post.
     async fn is_main_process_of_post(&self, caller: PeerProcess) -> bool {
-        let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
+        let unit = ProcessBackend::new(self.host.own_job.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
         let Ok(Some(unit)) = unit else { return false };
 
-        let mut posts = (1..=self.host.config.plan.count).map(layout::post_subject);
+        let mut posts = (1..=self.host.config.plan.post_count).map(layout::post_subject);
         unit.main_pid == caller.pid && posts.any(|post| post == unit.subject)
     }
 
     /// Hands the requested tick to the tick loop, or returns why it is refused.
-    fn accept(&self, request: RunRequest, output: OutputRelay) -> Result<(), &'static str> {
+    fn accept_tick(&self, request: RunRequest, output: OutputRelay) -> Result<(), &'static str> {
         let tick = request.tick.clone().ok_or("the request names no tick")?;
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let token = request.token.as_deref();
-        let (job, introduction) = command::build_job(&self.host.config, &self.host.own, &tick, token, &workspace)
-            .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
+        let (job, introduction) =
+            command::build_job(&self.host.config, &self.host.own_job, &tick, token, &workspace)
+                .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
 
         // Hold the lock that `collect` takes from the deadline check until the tick is recorded. Otherwise `collect`
         // could answer "unknown tick" in between. After the deadline, a guard post takes that answer to mean that the
@@ -83,17 +84,18 @@ impl host_service_server::HostService for HostService {
 
     async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
         let caller = server::calling_process(&request)?;
-        self.check_caller(caller).await?;
+        self.require_guard_post(caller).await?;
         let request = older_peers::read_first_message(request).await?.unwrap_or_default();
         let (output, lines) = OutputRelay::with_stream();
-        self.accept(request, output).map_err(Status::failed_precondition)?;
+        self.accept_tick(request, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(
             lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == StandardStream::Stderr, text })),
         )))
     }
 
+    /// Reports whether a tick is unknown or still running, or else its result and the changes to its memory.
     async fn collect(&self, request: Request<CollectRequest>) -> Result<Response<CollectResponse>, Status> {
-        self.check_caller(server::calling_process(&request)?).await?;
+        self.require_guard_post(server::calling_process(&request)?).await?;
         let instance = request.into_inner().instance;
         let workspace =
             self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
@@ -116,14 +118,14 @@ impl host_service_server::HostService for HostService {
             result: latest.and_then(|latest| latest.result),
             changes: found.changes,
             memory_notes: found.notes,
-            skipped: pace.skipped,
-            slow_down: Some(pace.slow_down),
+            skipped: pace.was_skipped,
+            slow_down: Some(pace.slow_down_factor),
             confirm_in_ms: pace.confirm_in.and_then(|wait| u32::try_from(wait.as_millis()).ok()),
         }))
     }
 
     async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {
-        self.check_caller(server::calling_process(&request)?).await?;
+        self.require_guard_post(server::calling_process(&request)?).await?;
         let latest = self.host.lock_latest().clone();
         let running = latest.as_ref().is_some_and(|latest| latest.running);
         Ok(Response::new(LatestResponse { tick: latest.map(|latest| latest.tick), running }))

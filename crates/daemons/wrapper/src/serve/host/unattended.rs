@@ -8,20 +8,20 @@ use zeta_bft_posts::status;
 
 /// How often to check that a guard post is running. This is longer than a guard post needs to restart.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-const MESSAGE: &str = "no guard post is running, so no tick starts; see `systemctl status zeta-bft.target`";
+const NO_POST_MESSAGE: &str = "no guard post is running, so no tick starts; see `systemctl status zeta-bft.target`";
 
 /// Logs one warning when no guard post is running, and shows the warning in `systemctl status` until a post is back.
 /// Never returns.
-pub(super) async fn warn_while_no_post_runs(paths: Paths, count: u32) {
+pub(super) async fn warn_while_no_post_runs(paths: Paths, post_count: u32) {
     let mut was_unattended = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_unattended = status::live_posts(&paths, count).is_empty();
+        let is_unattended = status::live_posts(&paths, post_count).is_empty();
         if is_unattended {
-            set_status(|| MESSAGE.to_owned());
+            set_status(|| NO_POST_MESSAGE.to_owned());
         }
         match (was_unattended, is_unattended) {
-            (false, true) => tracing::warn!("{MESSAGE}"),
+            (false, true) => tracing::warn!("{NO_POST_MESSAGE}"),
             (true, false) => set_status(|| "waiting for a tick from a guard post".to_owned()),
             _ => {}
         }

@@ -9,18 +9,18 @@ use zeta_bft_host::files;
 use zeta_bft_rollback::SettingsFormat;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
-/// Makes `empty` a home directory for a CLI, with only the user's login and choice of model.
-pub(super) fn create_minimal_home(adapter: &CliAdapter, home: &EmptyHome, empty: &Path) -> io::Result<()> {
-    let real = path_variable(home.variable).unwrap_or_else(cli_home);
-    fs::create_dir(empty.join(adapter.files.user_dir.name))?;
-    for name in home.linked.iter().filter(|name| real.join(name).exists()) {
-        symlink(real.join(name), empty.join(name))?;
+/// Makes `new_home` a home directory for a CLI, with only the user's login and choice of model.
+pub(super) fn create_minimal_home(adapter: &CliAdapter, layout: &EmptyHome, new_home: &Path) -> io::Result<()> {
+    let real_home = path_variable(layout.variable).unwrap_or_else(cli_home);
+    fs::create_dir(new_home.join(adapter.files.user_dir.name))?;
+    for name in layout.linked_files.iter().filter(|name| real_home.join(name).exists()) {
+        symlink(real_home.join(name), new_home.join(name))?;
     }
 
-    let mut settings = read_settings(&real.join(home.settings));
-    settings.retain(|key, _| home.kept.contains(&key.as_str()));
-    settings.insert(home.hooks_table.to_owned(), json!({ "enabled": false }));
-    fs::write(empty.join(home.settings), Value::from(settings).to_string())
+    let mut settings = read_settings(&real_home.join(layout.settings));
+    settings.retain(|key, _| layout.kept_settings.contains(&key.as_str()));
+    settings.insert(layout.hooks_table.to_owned(), json!({ "enabled": false }));
+    fs::write(new_home.join(layout.settings), Value::from(settings).to_string())
 }
 
 /// Whether the user has hooks that the CLI would run during a question, because it cannot be told to skip them.

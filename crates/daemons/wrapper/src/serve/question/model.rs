@@ -20,9 +20,9 @@ use zeta_bft_untrusted as untrusted;
 /// How long a CLI may take to exit after its answer.
 const EXIT_GRACE: Duration = Duration::from_secs(3);
 /// Each command that prepares a question may take one part in this many of its time limit.
-const PREFLIGHT_SHARE: u32 = 4;
+const PREFLIGHT_TIME_DIVISOR: u32 = 4;
 /// An error line that has this many bytes in a row in common with the evidence is taken to quote it.
-const QUOTE_LENGTH: usize = 32;
+const MIN_QUOTE_BYTES: usize = 32;
 
 /// A way to reach one model.
 #[derive(Clone, Debug)]
@@ -47,7 +47,8 @@ impl ModelClient {
         let name =
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
-        let launch = LaunchSpec { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
+        let launch =
+            LaunchSpec { cli, command, working_dir: None, scratch_parent: std::env::temp_dir(), search_path: None };
         Self { name, vendor, launch, manager: ServiceManager::Up }
     }
 
@@ -74,7 +75,7 @@ impl ModelClient {
             cli,
             command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
             working_dir: settings.working_dir.clone(),
-            scratch: paths.wrapper_socket(persona).with_file_name(""),
+            scratch_parent: paths.wrapper_socket(persona).with_file_name(""),
             search_path: None,
         };
         Ok(Self {
@@ -122,7 +123,7 @@ impl ModelClient {
             && let Some(answer) = read_answer_file(&prepared).or_else(|| question::extract_answer(&run.capture))
         {
             // The runner has not masked an answer that comes from a file, or from the end of plain output.
-            let answer = own_secrets::collect(&[]).mask_values(&answer);
+            let answer = own_secrets::collect(&[]).mask_known_values(&answer);
             return QuestionAttempt { answer: Ok(answer), usage: report.usage };
         }
 
@@ -148,7 +149,7 @@ impl ModelClient {
         stopped: &watch::Receiver<bool>,
     ) -> Result<(PreparedQuestion, CommandRun), String> {
         let deadline = clock::now() + limit;
-        let launch = preflight::check(self.launch.clone(), limit / PREFLIGHT_SHARE).await?;
+        let launch = preflight::check(self.launch.clone(), limit / PREFLIGHT_TIME_DIVISOR).await?;
         let asked = question.clone();
         let prepared = tokio::task::spawn_blocking(move || PreparedQuestion::new(&launch, &asked)).await;
         let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
@@ -169,7 +170,7 @@ impl ModelClient {
         let capture = self.classifier(&prepared).capture();
 
         let session = self.launch.cli.map(SessionCleanup::begin);
-        let run = runner.run_as(RunPurpose::Question { stdin }, &prepared.argv, limits, capture).await;
+        let run = runner.run_command(RunPurpose::Question { stdin }, &prepared.argv, limits, capture).await;
         if let Some(session) = session {
             session
                 .remove_files(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory()))
@@ -190,11 +191,12 @@ fn read_answer_file(prepared: &PreparedQuestion) -> Option<String> {
     if answer.is_empty() { None } else { Some(answer) }
 }
 
-/// Whether `line` has [`QUOTE_LENGTH`] bytes in a row in common with `evidence`.
+/// Whether `line` has [`MIN_QUOTE_BYTES`] bytes in a row in common with `evidence`.
 fn has_quote_from(line: &str, evidence: &str) -> bool {
-    (0..line.len()).filter_map(|start| line.get(start..start + QUOTE_LENGTH)).any(|part| evidence.contains(part))
+    (0..line.len()).filter_map(|start| line.get(start..start + MIN_QUOTE_BYTES)).any(|part| evidence.contains(part))
 }
 
+/// Says why the model gave no answer: that it timed out, or else the command's `error` or how it ended.
 fn describe_failure(ended: ProcessEnd, error: Option<String>, limit: Duration) -> String {
     let end = describe_end(ended, limit);
     if ended == ProcessEnd::TimedOut { end } else { format!("the command failed: {}", error.unwrap_or(end)) }

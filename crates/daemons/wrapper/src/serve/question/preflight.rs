@@ -60,8 +60,8 @@ async fn bypass_shims(program: &mut PathBuf, checkout: Option<&Path>, limit: Dur
         *program = tools.iter().map(|dir| dir.join(name)).find(|path| path.is_file())?;
     }
 
-    let usual = std::env::var_os("PATH").unwrap_or_default();
-    std::env::join_paths(tools.into_iter().chain(std::env::split_paths(&usual))).ok()
+    let inherited_path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::join_paths(tools.into_iter().chain(std::env::split_paths(&inherited_path))).ok()
 }
 
 /// The path of mise, if `program` is one of its shims. A shim is a symbolic link to mise itself.

@@ -22,7 +22,7 @@ pub(super) struct LaunchSpec {
     pub(super) command: Vec<String>,
     pub(super) working_dir: Option<PathBuf>,
     /// The parent of each question's private directory.
-    pub(super) scratch: PathBuf,
+    pub(super) scratch_parent: PathBuf,
     /// Replaces `PATH`.
     pub(super) search_path: Option<OsString>,
 }
@@ -47,9 +47,11 @@ pub(super) struct PreparedQuestion {
 }
 
 impl PreparedQuestion {
+    /// Writes the question to a private directory, and builds the command and environment that ask it. A vendor's CLI
+    /// is also isolated from the user's hooks and memory.
     pub(super) fn new(launch: &LaunchSpec, question: &CliQuestion) -> io::Result<Self> {
         // The runtime directory works even if the disk is full, but has space for only a few documents.
-        let scratch = ScratchDir::with_question_file(&launch.scratch, question)
+        let scratch = ScratchDir::with_question_file(&launch.scratch_parent, question)
             .or_else(|_| ScratchDir::with_question_file(&env::temp_dir(), question))?;
         let directory = scratch.0.clone();
 
@@ -116,7 +118,7 @@ impl PreparedQuestion {
         self.env.extend(launch.search_path.clone().map(|dirs| ("PATH".to_owned(), dirs)));
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
-        self.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
+        self.env.extend(preset::self_update_off_variable(cli).map(|(name, value)| (name.to_owned(), value.into())));
         Ok(())
     }
 
@@ -129,8 +131,8 @@ impl PreparedQuestion {
         question: &CliQuestion,
     ) -> io::Result<()> {
         // The CLI stores the conversation there. Writing the question first shows whether the disk has space for that.
-        let empty =
-            ScratchDir::with_question_file(&env::temp_dir(), question).or_else(|_| ScratchDir::new(&launch.scratch))?;
+        let empty = ScratchDir::with_question_file(&env::temp_dir(), question)
+            .or_else(|_| ScratchDir::new(&launch.scratch_parent))?;
 
         isolation::create_minimal_home(adapter, home, &empty.0)?;
         self.env.push((home.variable.to_owned(), empty.0.clone().into()));

@@ -1,9 +1,9 @@
 //! Validates the tables of `[personas.NAME]` that guard posts use: preferences, compatibility, identity and limits.
 
-use super::lines::{check_harness_list, check_line_list, check_line_name};
+use super::lines::{check_harness_list, check_model_line_list, check_model_line_name};
 use super::prompts;
 use crate::catalogue::{PlacementPreferences, PreferenceConflict};
-use crate::command_line::CommandLine;
+use crate::command_line::ParsedCliCommand;
 use crate::plan::PersonaPlan;
 use crate::settings::fragments::PostsInputs;
 use crate::settings::{AccessToken, PersonaProfile, PostsConfig};
@@ -23,8 +23,10 @@ const MAX_RULES: usize = 16 * 1024;
 
 /// Whether the persona `name` has any table that only guard posts use.
 pub(super) fn has_post_tables(inputs: &PostsInputs<'_>, name: &str) -> bool {
-    let keys = inputs.table(|file| file.personas.get(name));
-    keys.any(|persona| persona.preferences.is_some() || persona.identity.is_some() || !persona.compatibility.is_empty())
+    let keys = inputs.subtable(|file| file.personas.get(name));
+    keys.any_file(|persona| {
+        persona.preferences.is_some() || persona.identity.is_some() || !persona.compatibility.is_empty()
+    })
 }
 
 /// Validates the persona `name`, works out where it may run, and adds its plan and profile to `config`. `header` is the
@@ -37,15 +39,15 @@ pub(super) fn add_persona(
     header: &SourceLocation,
     members: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<(), ConfigError> {
-    let keys = inputs.table(|file| file.personas.get(name));
-    let preferences = keys.table(|persona| persona.preferences.as_ref());
-    let identity = keys.table(|persona| persona.identity.as_ref());
+    let keys = inputs.subtable(|file| file.personas.get(name));
+    let preferences = keys.subtable(|persona| persona.preferences.as_ref());
+    let identity = keys.subtable(|persona| persona.identity.as_ref());
     let member = members.iter().find(|(id, _)| id.as_str() == name).map(|(_, member)| member);
     let preset = config.presets.get(name).cloned();
 
     let mut wanted = PlacementPreferences {
         model_lines: match preferences.get(|table| &table.model_lines) {
-            Some(at) => check_line_list(&at)?,
+            Some(at) => check_model_line_list(&at)?,
             None => Vec::new(),
         },
         harnesses: preferences.get(|table| &table.harnesses).map(|at| check_harness_list(&at)).transpose()?,
@@ -53,9 +55,9 @@ pub(super) fn add_persona(
         compatibility: BTreeMap::new(),
         has_own_model: preset.as_ref().is_some_and(|preset| preset.model.is_some()),
     };
-    let lines = keys.map_keys(|persona| &persona.compatibility);
+    let lines = keys.keys_with_locations(|persona| &persona.compatibility);
     for (line, place) in &lines {
-        check_line_name(line, place)?;
+        check_model_line_name(line, place)?;
         let Some(at) = keys.last_value(|persona| persona.compatibility.get(*line)) else { continue };
         wanted.compatibility.insert((*line).to_owned(), check_harness_list(&at)?);
     }
@@ -63,24 +65,26 @@ pub(super) fn add_persona(
     let mut placements = config.catalogue.placements(name, &wanted).map_err(|conflict| {
         let place = match &conflict {
             PreferenceConflict::LinesNotListed => None,
-            PreferenceConflict::NoMember { .. } => preferences.get(|table| &table.model_lines).map(|at| at.place),
-            PreferenceConflict::NoTier { .. } => preferences.get(|table| &table.min_tier).map(|at| at.place),
+            PreferenceConflict::NoMember { .. } => preferences.get(|table| &table.model_lines).map(|at| at.location),
+            PreferenceConflict::NoTier { .. } => preferences.get(|table| &table.min_tier).map(|at| at.location),
             PreferenceConflict::NoHarness { line, key: "compatibility", .. } => lines.get(line.as_str()).cloned(),
-            PreferenceConflict::NoHarness { .. } => preferences.get(|table| &table.harnesses).map(|at| at.place),
+            PreferenceConflict::NoHarness { .. } => preferences.get(|table| &table.harnesses).map(|at| at.location),
         };
         place.as_ref().unwrap_or(header).error(format!("persona {name} cannot be placed: {conflict}"))
     })?;
+
+    // Drop the placements that cannot run this persona's prompt, and record why.
     placements.retain(|placement| {
         let Some(refused) = prompts::placement_refusal(config, inputs, members, name, placement) else { return true };
-        if !config.plan.refused.contains(&refused) {
-            config.plan.refused.push(refused);
+        if !config.plan.refused_placements.contains(&refused) {
+            config.plan.refused_placements.push(refused);
         }
         false
     });
     if placements.is_empty()
-        && let Some(refused) = config.plan.refused.last()
+        && let Some(refused) = config.plan.refused_placements.last()
     {
-        return header.refuse_with(refused.to_string(), refused.fix_advice());
+        return header.refuse_with_remark(refused.to_string(), refused.fix_advice());
     }
 
     for host in config.catalogue.members.iter().filter(|host| host.name != name) {
@@ -94,12 +98,12 @@ pub(super) fn add_persona(
 
     // Ignore `prompt` and `permissions` if the persona has a `command`. In that case they can only come from an earlier
     // configuration file, which the `command` overrides.
-    let has_command = preset.as_ref().map_or(member.is_some(), |preset| preset.is_command);
+    let has_command = preset.as_ref().map_or(member.is_some(), |preset| preset.is_from_command);
     let written_prompt = if has_command { None } else { keys.get(|persona| &persona.prompt) };
     let written_permissions =
         if has_command { None } else { keys.get(|persona| &persona.permissions).map(|at| *at.value) };
     let command_line = match member {
-        Some(member) if has_command => CommandLine::parse(&member.command).ok(),
+        Some(member) if has_command => ParsedCliCommand::parse(&member.command).ok(),
         _ => None,
     };
 
@@ -142,7 +146,7 @@ pub(super) fn add_persona(
         git_name: text("git_name", identity.get(|table| &table.git_name))?.unwrap_or_else(|| name.to_owned()),
         git_email: text("git_email", identity.get(|table| &table.git_email))?
             .unwrap_or_else(|| format!("{name}@{node}")),
-        token: check_token(&identity.table(|keys| keys.token.as_ref()))?,
+        token: check_token(&identity.subtable(|keys| keys.token.as_ref()))?,
     };
     config.profiles.insert(name.to_owned(), profile);
 
@@ -151,7 +155,7 @@ pub(super) fn add_persona(
         name: name.to_owned(),
         vendor: member.map(|member| member.vendor.to_string()),
         placements,
-        interval: duration_in_range(keys.get(|persona| &persona.tick_interval), TICK_INTERVAL, INTERVALS)?,
+        tick_interval: duration_in_range(keys.get(|persona| &persona.tick_interval), TICK_INTERVAL, INTERVALS)?,
         blocked_retry_max: duration_in_range(
             keys.get(|persona| &persona.blocked_retry_max),
             default_retry_max,
@@ -162,6 +166,7 @@ pub(super) fn add_persona(
     Ok(())
 }
 
+/// Validates a persona's `identity.token`. `None` if no file has that table.
 fn check_token(table: &MergedTable<&TokenFragment>) -> Result<Option<AccessToken>, ConfigError> {
     let Some(file) = table.last_value(|token| Some(&token.file)) else { return Ok(None) };
     let Some(env) = table.last_value(|token| Some(&token.env)) else { return Ok(None) };
@@ -175,5 +180,9 @@ fn check_token(table: &MergedTable<&TokenFragment>) -> Result<Option<AccessToken
     if !is_name || env.value.starts_with("ZETA_BFT_") {
         return env.refuse("`env` must be a variable name such as GH_TOKEN, and not start with ZETA_BFT_");
     }
-    Ok(Some(AccessToken { file: file.value.into(), env: env.value.clone(), model_lines: check_line_list(&lines)? }))
+    Ok(Some(AccessToken {
+        file: file.value.into(),
+        env: env.value.clone(),
+        model_lines: check_model_line_list(&lines)?,
+    }))
 }

@@ -5,7 +5,7 @@
 //! memory. In preferences, such a member's harness is the CLI that the command calls, or else the vendor's usual CLI.
 //! If the vendor has none, the harness is `command`.
 
-use crate::command_line::CommandLine;
+use crate::command_line::ParsedCliCommand;
 use crate::plan::{Placement, RefusedPlacement};
 use crate::settings::PostsConfig;
 use crate::settings::fragments::PostsInputs;
@@ -30,13 +30,15 @@ pub(super) fn placement_refusal(
     // prompt.
     let opaque_command = |name: &str| {
         let (_, member) = members.iter().find(|(id, _)| id.as_str() == name && !config.presets.contains_key(name))?;
-        Some((&member.command, CommandLine::parse(&member.command).err()?))
+        Some((&member.command, ParsedCliCommand::parse(&member.command).err()?))
     };
 
     let host = placement.member.as_str();
     let is_hosts_harness =
         config.catalogue.members.iter().any(|member| member.name == host && member.harnesses[0] == placement.harness);
     let hosts_command = if is_hosts_harness { opaque_command(host) } else { None };
+    // The host's command is at fault if it ignores other prompts. Otherwise the persona's own command is at fault, if
+    // no prompt can be taken from it.
     let (culprit, why) = match hosts_command {
         Some((command, _)) if !has_fixed_prompt(inputs, host, command) => return None,
         Some((_, why)) => (host, format!("it would do {host}'s job, because the `command` of {host} {why}")),
@@ -50,7 +52,7 @@ pub(super) fn placement_refusal(
 /// line mentions a `ZETA_BFT_` variable. Other scripts are assumed to read the prompt from the environment.
 fn has_fixed_prompt(inputs: &PostsInputs<'_>, member: &str, command: &[String]) -> bool {
     let written = inputs.last_value(|file| file.personas.get(member)?.command.as_ref());
-    let is_adopted = written.is_some_and(|at| at.place.source.name.ends_with(&format!("90-adopt-{member}.toml")));
+    let is_adopted = written.is_some_and(|at| at.location.source.name.ends_with(&format!("90-adopt-{member}.toml")));
     let mut words = command.iter().flat_map(|argument| argument.split_whitespace());
     let calls_cli = words.any(|word| Harness::of_command(&[word.to_owned()]).is_some());
     let reads_environment = command.iter().any(|argument| argument.contains("ZETA_BFT_"));

@@ -16,18 +16,19 @@ pub(in crate::systemd) enum UnitPhase {
     Up,
     Stopping,
     /// Waiting for systemd's automatic restart.
-    Waiting,
+    AwaitingRestart,
     #[default]
     Down,
 }
 
 impl UnitProperties {
+    /// The unit's coarse phase. A unit whose state is not recognised, or whose automatic restart was blocked, is down.
     pub(in crate::systemd) fn phase(&self) -> UnitPhase {
         let is_waiting = matches!(self.sub_state(), Some(SubState::AutoRestart | SubState::AutoRestartQueued));
         match self.active_state() {
             Some(ActiveState::Active | ActiveState::Reloading | ActiveState::Refreshing) => UnitPhase::Up,
             _ if self.restart_was_refused() => UnitPhase::Down,
-            Some(ActiveState::Activating) if is_waiting => UnitPhase::Waiting,
+            Some(ActiveState::Activating) if is_waiting => UnitPhase::AwaitingRestart,
             Some(ActiveState::Activating) => UnitPhase::Starting,
             Some(ActiveState::Deactivating | ActiveState::Maintenance) => UnitPhase::Stopping,
             Some(ActiveState::Inactive | ActiveState::Failed) | None => UnitPhase::Down,
@@ -36,11 +37,11 @@ impl UnitProperties {
 
     /// The ID of the unit's job, or 0.
     pub(in crate::systemd) fn job_id(&self) -> u32 {
-        self.job
+        self.job_id
     }
 
     /// When systemd last tried to start the unit. 0 if it never did, or has unloaded the unit since.
-    pub(in crate::systemd) fn last_attempt_at(&self) -> u64 {
+    pub(in crate::systemd) fn last_start_attempt_at(&self) -> u64 {
         self.inactive_exit_at.max(self.active_enter_at).max(self.main_start_at).max(self.condition_at)
     }
 
@@ -53,12 +54,12 @@ impl UnitProperties {
     }
 
     /// When the unit's state last changed, in monotonic microseconds.
-    pub(in crate::systemd) fn last_change_at(&self) -> u64 {
+    pub(in crate::systemd) fn state_changed_at_us(&self) -> u64 {
         self.state_changed_at
     }
 
     /// When the unit's state last changed, on `CLOCK_BOOTTIME`.
-    pub(in crate::systemd) fn changed_at(&self, clocks: ClockReadings) -> Timestamp {
+    pub(in crate::systemd) fn state_changed_at(&self, clocks: ClockReadings) -> Timestamp {
         clocks.boot_time(self.state_changed_at)
     }
 
@@ -67,22 +68,25 @@ impl UnitProperties {
         (self.inactive_enter_at != 0).then(|| clocks.boot_time(self.inactive_enter_at))
     }
 
-    /// Whether the unit's latest run had begun at that time, and had not begun to stop.
-    pub(in crate::systemd) fn was_running_at(&self, at: u64) -> bool {
-        let has_left = self.active_exit_at > self.inactive_exit_at;
-        at > self.inactive_exit_at && (!has_left || at <= self.active_exit_at)
+    /// Whether the unit's latest run had begun at `at_us`, in monotonic microseconds, and had not begun to stop.
+    pub(in crate::systemd) fn was_running_at(&self, at_us: u64) -> bool {
+        let has_left_active = self.active_exit_at > self.inactive_exit_at;
+        at_us > self.inactive_exit_at && (!has_left_active || at_us <= self.active_exit_at)
     }
 
-    /// Whether the unit was stopping at about that time.
-    pub(in crate::systemd) fn stopped_near(&self, at: u64) -> bool {
-        at != 0 && at + SAME_STOP_WINDOW_US >= self.active_exit_at && at <= self.state_changed_at + SAME_STOP_WINDOW_US
+    /// Whether `at_us` lies between the start of the unit's stop and its last state change, give or take
+    /// [`SAME_STOP_WINDOW_US`]. A time of 0 means "never".
+    pub(in crate::systemd) fn was_stopping_around(&self, at_us: u64) -> bool {
+        at_us != 0
+            && at_us + SAME_STOP_WINDOW_US >= self.active_exit_at
+            && at_us <= self.state_changed_at + SAME_STOP_WINDOW_US
     }
 
     /// Whether the last run failed. A device has no result: its absence is the failure.
-    pub(in crate::systemd) fn has_failed(&self, name: &str) -> bool {
+    pub(in crate::systemd) fn has_failed(&self, unit_name: &str) -> bool {
         let is_failed =
             (self.active_state() == Some(ActiveState::Failed) || self.has_bad_result()) && !self.only_cleanup_failed();
-        is_failed || (name.ends_with(".device") && self.is_down())
+        is_failed || (unit_name.ends_with(".device") && self.is_down())
     }
 
     /// Whether the unit's `Result` is a failure. An unknown result counts as a failure, as it does for systemd.
@@ -102,12 +106,14 @@ impl UnitProperties {
         a_command_failed && ended_while_active && self.has_clean_exit_status()
     }
 
+    /// Whether the main process ended with status 0, a harmless signal such as SIGTERM, or an entry of
+    /// `SuccessExitStatus=`.
     fn has_clean_exit_status(&self) -> bool {
         let is_clean = match self.exit_signal() {
             Some(signal) => CLEAN_SIGNALS.contains(&signal),
             None => self.main_code == CLD_EXITED && self.main_status == 0,
         };
-        is_clean || self.exit_is_in(&self.successes)
+        is_clean || self.exit_is_in(&self.success_exits)
     }
 
     /// Whether the main process failed without having been told to stop. This does not rely on the unit's result.
@@ -115,6 +121,7 @@ impl UnitProperties {
         self.main_code != 0 && !self.has_clean_exit_status() && !self.left_active_before_exit()
     }
 
+    /// Whether systemd counts the last run as a success, or only its `ExecStop=` or `ExecStopPost=` failed.
     pub(super) fn exited_cleanly(&self) -> bool {
         self.result() == Some(RunResult::Success) || self.only_cleanup_failed()
     }
@@ -126,9 +133,9 @@ impl UnitProperties {
         self.result() == Some(RunResult::Timeout) && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
     }
 
-    /// Remembers that the last run ran out of time, because the operator may have raised the limit since `earlier` was
-    /// read.
-    pub(in crate::systemd) fn remember_time_out(&mut self, earlier: &Self) {
+    /// Carries over from the `earlier` properties that the last run exceeded `RuntimeMaxSec=`. The new properties may
+    /// not show it, because the operator may have raised the limit.
+    pub(in crate::systemd) fn remember_runtime_timeout(&mut self, earlier: &Self) {
         self.timed_out_at = earlier.ran_out_of_time().then_some(earlier.active_exit_at);
     }
 
@@ -140,8 +147,8 @@ impl UnitProperties {
     pub(in crate::systemd) fn pending_operation(&self) -> Option<PendingWork> {
         match self.phase() {
             UnitPhase::Up if self.is_reloading() => Some(PendingWork::Reload),
-            UnitPhase::Up | UnitPhase::Down => (self.job != 0).then_some(PendingWork::QueuedJob),
-            UnitPhase::Starting | UnitPhase::Stopping | UnitPhase::Waiting => None,
+            UnitPhase::Up | UnitPhase::Down => (self.job_id != 0).then_some(PendingWork::QueuedJob),
+            UnitPhase::Starting | UnitPhase::Stopping | UnitPhase::AwaitingRestart => None,
         }
     }
 
@@ -151,9 +158,9 @@ impl UnitProperties {
     }
 
     /// Whether the timestamps suggest that a stop job ended the last run.
-    pub(in crate::systemd) fn looks_stopped(&self, name: &str) -> bool {
-        let left_cleanly = self.active_exit_at >= self.last_attempt_at() && !self.has_failed(name);
-        match name.rsplit('.').next() {
+    pub(in crate::systemd) fn looks_stopped(&self, unit_name: &str) -> bool {
+        let left_cleanly = self.active_exit_at >= self.last_start_attempt_at() && !self.has_failed(unit_name);
+        match unit_name.rsplit('.').next() {
             Some("service") => {
                 !self.start_check_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly)
             }
@@ -197,16 +204,17 @@ impl UnitProperties {
         self.exited_cleanly() && self.main_code == CLD_EXITED && self.main_status == 0
     }
 
-    /// The signal that ended the main process.
+    /// The signal that ended the main process. Every `ExecMainCode` above `CLD_EXITED` means a kill by a signal.
     pub(in crate::systemd) fn exit_signal(&self) -> Option<i32> {
         (self.main_code > CLD_EXITED).then_some(self.main_status)
     }
 
     /// Whether the last exit is in `RestartPreventExitStatus=`.
-    pub(in crate::systemd) fn prevents_restart(&self) -> bool {
-        self.exit_is_in(&self.prevent_restart)
+    pub(in crate::systemd) fn last_exit_prevents_restart(&self) -> bool {
+        self.exit_is_in(&self.restart_prevent_exits)
     }
 
+    /// Whether the main process has ended with one of the statuses or signals in `exits`.
     fn exit_is_in(&self, exits: &ExitStatusSet) -> bool {
         let listed = if self.main_code == CLD_EXITED { &exits.statuses } else { &exits.signals };
         self.main_code != 0 && listed.contains(&self.main_status)
@@ -223,17 +231,17 @@ impl UnitProperties {
     }
 
     /// Whether the unit has no definition, like a transient unit that has finished.
-    pub(in crate::systemd) fn is_gone(&self) -> bool {
+    pub(in crate::systemd) fn is_not_found(&self) -> bool {
         self.load_state == "not-found"
     }
 
-    /// The setting that would end the present stage of a run, if it is `infinity`.
+    /// The time limit setting for the unit's present phase (start, run or stop), if it is set to `infinity`.
     pub(in crate::systemd) fn missing_time_limit(&self) -> Option<RunLimit> {
         let (setting, limit) = match self.phase() {
-            UnitPhase::Starting => (RunLimit::Start, self.start_limit),
+            UnitPhase::Starting => (RunLimit::Start, self.start_timeout),
             UnitPhase::Up => (RunLimit::Runtime, self.runtime_limit),
-            UnitPhase::Stopping => (RunLimit::Stop, self.stop_limit),
-            UnitPhase::Waiting | UnitPhase::Down => return None,
+            UnitPhase::Stopping => (RunLimit::Stop, self.stop_timeout),
+            UnitPhase::AwaitingRestart | UnitPhase::Down => return None,
         };
         limit.is_none().then_some(setting)
     }

@@ -42,7 +42,7 @@ fn recorded_in(recordings: &str, situation: &str) -> UnitProperties {
         let value: serde_json::Value = serde_json::from_str(value).unwrap();
         match value.as_u64() {
             Some(number) => facts.set_property(name, &numbered(name, number)),
-            None if name == "JobType" => facts.set_job_type(facts.job, value.as_str().unwrap()),
+            None if name == "JobType" => facts.set_job_type(facts.job_id, value.as_str().unwrap()),
             None => facts.set_property(name, &variant(&value)),
         }
     }
@@ -123,11 +123,11 @@ fn stopping_an_already_failed_unit_is_detected_only_from_the_stop_jobs_result() 
     let run = facts.invocation();
     let read = |memory| classify_unit(&state(&facts, memory), ExitZero::Operator, clocks().boot);
     assert_eq!(read(UnitMemory::default()), UnitReading::Crashed(Reason::Killed));
-    let stopped = UnitMemory { stopped: Some(run), ..UnitMemory::default() };
+    let stopped = UnitMemory { stopped_invocation: Some(run), ..UnitMemory::default() };
     assert_eq!(read(stopped), UnitReading::Operator(Reason::Stopped));
-    let of_another_run = UnitMemory { stopped: Some(InvocationId([7; 16])), ..UnitMemory::default() };
+    let of_another_run = UnitMemory { stopped_invocation: Some(InvocationId([7; 16])), ..UnitMemory::default() };
     assert_eq!(read(of_another_run), UnitReading::Crashed(Reason::Killed));
-    let dependency = UnitMemory { dependency: Some(run), ..UnitMemory::default() };
+    let dependency = UnitMemory { blocked_invocation: Some(run), ..UnitMemory::default() };
     assert_eq!(read(dependency), UnitReading::Operator(Reason::Dependency));
 }
 
@@ -136,7 +136,7 @@ fn a_stopped_unit_whose_start_was_then_refused_is_reported_as_a_dependency_failu
     for situation in ["stopped_by_term", "dependency_failed"] {
         let mut facts = recorded(situation);
         facts.set_property("UnitFileState", &Variant::from("enabled"));
-        let memory = UnitMemory { dependency: Some(facts.invocation()), ..UnitMemory::default() };
+        let memory = UnitMemory { blocked_invocation: Some(facts.invocation()), ..UnitMemory::default() };
         let read = classify_unit(&state(&facts, memory), ExitZero::Operator, clocks().boot);
         assert_eq!(read, UnitReading::Operator(Reason::Dependency), "{situation}");
     }
@@ -163,7 +163,7 @@ fn the_time_of_an_automatic_restart_is_computed() {
     assert_eq!(wait, Duration::from_secs(30));
     assert_eq!(due, Timestamp::from_nanos(14_727_121_268_000) + Duration::from_secs(1));
     let mut unknown = recorded("long_auto_restart");
-    unknown.restart_sec = None;
+    unknown.restart_delay_us = None;
     assert_eq!(unknown.unit_state(UnitMemory::default(), BOOT, clocks()), None, "an unknown delay gives no state");
     let mut never = recorded("long_auto_restart");
     never.set_property("RestartUSec", &Variant::from(u64::MAX));
@@ -174,7 +174,7 @@ fn the_time_of_an_automatic_restart_is_computed() {
 fn a_running_repair_step_counts_as_a_pending_job_of_the_unit() {
     let facts = recorded("running");
     assert!(!state(&facts, UnitMemory::default()).job_pending);
-    assert!(state(&facts, UnitMemory { rung_runs: true, ..UnitMemory::default() }).job_pending);
+    assert!(state(&facts, UnitMemory { is_repair_step_running: true, ..UnitMemory::default() }).job_pending);
     let mut queued = facts;
     queued.set_property("Job", &Variant::from(zbus::wire::Structure::from((7u32, "/job/7"))));
     assert!(state(&queued, UnitMemory::default()).job_pending);

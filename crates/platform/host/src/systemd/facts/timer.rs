@@ -8,18 +8,19 @@ use zeta_bft_policy::evidence::SubState;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TimerSchedule {
     /// `OnUnitActiveSec=` or `OnUnitInactiveSec=`.
-    follows_runs: bool,
+    repeats_after_each_run: bool,
     /// `OnCalendar=` with a wildcard or a step.
-    follows_calendar: bool,
+    repeats_by_calendar: bool,
     /// Whether the calendar had a date left when the timer last waited.
     has_next_date: bool,
 }
 
 impl TimerSchedule {
+    /// Stores one of a timer's properties: `TimersMonotonic`, `TimersCalendar` or `NextElapseUSecRealtime`.
     pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         match name {
-            "TimersMonotonic" => self.follows_runs = has_repeating_entry(value),
-            "TimersCalendar" => self.follows_calendar = has_repeating_entry(value),
+            "TimersMonotonic" => self.repeats_after_each_run = has_repeating_entry(value),
+            "TimersCalendar" => self.repeats_by_calendar = has_repeating_entry(value),
             // `NextElapseUSecRealtime` is 0 without a date, and infinite unless the timer waits.
             _ => {
                 if let Some(date) = finite_limit(value) {
@@ -32,12 +33,12 @@ impl TimerSchedule {
 
 impl UnitProperties {
     /// Whether this is a timer without a next run.
-    pub(in crate::systemd) fn has_elapsed(&self) -> bool {
+    pub(in crate::systemd) fn is_elapsed_timer(&self) -> bool {
         self.sub_state() == Some(SubState::Elapsed)
     }
 
     /// Whether this is a timer that has fired. It plans its next run, or elapses, only when its unit is down again.
-    pub(in crate::systemd) fn awaits_end_of_run(&self) -> bool {
+    pub(in crate::systemd) fn is_fired_timer(&self) -> bool {
         self.sub_state() == Some(SubState::Running)
     }
 
@@ -47,18 +48,18 @@ impl UnitProperties {
     }
 
     /// Whether this is a timer that is meant to fire more than once.
-    pub(in crate::systemd) const fn repeats(&self) -> bool {
-        self.schedule.follows_runs || self.schedule.follows_calendar
+    pub(in crate::systemd) const fn is_repeating_timer(&self) -> bool {
+        self.schedule.repeats_after_each_run || self.schedule.repeats_by_calendar
     }
 
-    /// Whether a repeating entry of this timer will start `job` again. It is not enough that the timer waits, because
-    /// it may be waiting for a one-time entry.
-    pub(in crate::systemd) fn will_repeat(&self, job: &Self) -> bool {
-        let TimerSchedule { follows_runs, follows_calendar, has_next_date } = self.schedule;
+    /// Whether a repeating entry of this timer will start `service` again. It is not enough that the timer waits,
+    /// because it may be waiting for a one-time entry.
+    pub(in crate::systemd) fn will_trigger_again(&self, service: &Self) -> bool {
+        let TimerSchedule { repeats_after_each_run, repeats_by_calendar, has_next_date } = self.schedule;
         // `OnUnitActiveSec=` and `OnUnitInactiveSec=` also count from a start that was skipped.
-        let has_first_run = job.start_began_at() != 0 || job.is_skipped();
-        let has_next_run = (follows_runs && has_first_run) || (follows_calendar && has_next_date);
-        has_next_run && !self.has_elapsed()
+        let has_first_run = service.start_began_at() != 0 || service.is_skipped();
+        let has_next_run = (repeats_after_each_run && has_first_run) || (repeats_by_calendar && has_next_date);
+        has_next_run && !self.is_elapsed_timer()
     }
 }
 
@@ -69,7 +70,7 @@ fn has_repeating_entry(entries: &Variant<'_>) -> bool {
     entries.iter().any(|entry| {
         let Variant::Structure(entry) = entry else { return false };
         match entry.fields() {
-            [_, Variant::Str(calendar), ..] => calendar.as_str().split(' ').any(is_pattern),
+            [_, Variant::Str(calendar), ..] => calendar.as_str().split(' ').any(has_wildcard_or_step),
             [Variant::Str(setting), ..] => matches!(setting.as_str(), "OnUnitActiveUSec" | "OnUnitInactiveUSec"),
             _ => false,
         }
@@ -77,6 +78,6 @@ fn has_repeating_entry(entries: &Variant<'_>) -> bool {
 }
 
 /// Whether a word of a normalised calendar event has a wildcard or a step. A time zone may have a slash too.
-fn is_pattern(word: &str) -> bool {
+fn has_wildcard_or_step(word: &str) -> bool {
     word.contains(['*', '/']) && !word.starts_with(char::is_alphabetic)
 }

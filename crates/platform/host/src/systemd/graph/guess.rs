@@ -13,7 +13,7 @@ impl UnitGraph {
     pub(in crate::systemd) fn guess_endings(&mut self, clocks: ClockReadings) {
         let is_booting = clocks.monotonic.saturating_since(self.booted_at()) < BOOT_PERIOD;
         let is_unexplained = |unit: &GraphUnit| {
-            matches!(unit.phase, UnitPhase::Down | UnitPhase::Waiting) && unit.current_ending().is_none()
+            matches!(unit.phase, UnitPhase::Down | UnitPhase::AwaitingRestart) && unit.current_ending().is_none()
         };
         let unexplained = self.units.iter().filter(|(_, unit)| is_unexplained(unit));
         let guesses: Vec<_> =
@@ -27,7 +27,7 @@ impl UnitGraph {
 
     /// The earliest start of any unit. A container shares the host's clock, so its boot is not at zero.
     fn booted_at(&self) -> Timestamp {
-        let starts = self.units.values().map(|unit| unit.facts.last_attempt_at()).filter(|at| *at != 0);
+        let starts = self.units.values().map(|unit| unit.properties.last_start_attempt_at()).filter(|at| *at != 0);
         Timestamp::from_nanos(starts.min().unwrap_or_default().saturating_mul(1000))
     }
 
@@ -41,29 +41,35 @@ impl UnitGraph {
             return Some(ending.cause());
         }
 
-        let facts = &unit.facts;
-        let own = |event| Some((name.to_owned(), event));
-        if facts.last_attempt_at() == 0 {
-            let is_wanted = depth > 0 || self.is_wanted(unit);
+        let properties = &unit.properties;
+        let caused_by_itself = |event| Some((name.to_owned(), event));
+        if properties.last_start_attempt_at() == 0 {
+            let is_wanted = depth > 0 || self.is_wanted_by_started_unit(unit);
             return if is_wanted { self.cause_from_failed_requirement(unit, is_booting, depth) } else { None };
         }
         if self.is_known_as_stopped(name, unit) {
-            return own(EndingEvent::Stopped);
+            return caused_by_itself(EndingEvent::Stopped);
         }
         // A stop after a refused start changes no property, and only a subject's stops are saved.
-        let may_be_stopped = unit.subject.is_none() && facts.left_active_before_exit();
-        if !facts.looks_stopped(name) && !may_be_stopped {
-            return own(if facts.has_failed(name) { EndingEvent::Failed } else { EndingEvent::Ended });
+        let may_be_stopped = unit.subject.is_none() && properties.left_active_before_exit();
+        if !properties.looks_stopped(name) && !may_be_stopped {
+            return caused_by_itself(if properties.has_failed(name) {
+                EndingEvent::Failed
+            } else {
+                EndingEvent::Ended
+            });
         }
 
-        let is_near =
-            |other: &&String| self.properties(other).is_some_and(|other| facts.stopped_near(other.left_active_at()));
-        match facts.links.stopped_with().find(is_near) {
+        let stopped_at_same_time = |other: &&String| {
+            self.properties(other).is_some_and(|other| properties.was_stopping_around(other.left_active_at()))
+        };
+        match properties.links.stopped_with().find(stopped_at_same_time) {
+            // The other unit runs again, so its properties no longer show why it stopped.
             Some(other) if self.units[other].phase == UnitPhase::Up => Some((other.clone(), EndingEvent::Ended)),
             Some(other) => self.guess_cause(other, is_booting, depth + 1).or(Some((other.clone(), EndingEvent::Ended))),
             None => {
                 let cause = self.cause_from_being_unneeded(name).or_else(|| self.cause_from_unseen_conflict(unit));
-                cause.or(own(EndingEvent::Stopped))
+                cause.or(caused_by_itself(EndingEvent::Stopped))
             }
         }
     }
@@ -72,26 +78,27 @@ impl UnitGraph {
     fn is_known_as_stopped(&self, name: &str, unit: &GraphUnit) -> bool {
         self.units.values().any(|other| {
             other.was_ended_by(name, EndingEvent::Stopped)
-                && unit.facts.last_attempt_at() < other.facts.left_active_at()
+                && unit.properties.last_start_attempt_at() < other.properties.left_active_at()
         })
     }
 
     /// Whether a unit that wants this one has started or is starting, so that systemd has tried to start this one too.
-    fn is_wanted(&self, unit: &GraphUnit) -> bool {
-        let mut wanting = unit.facts.links.wanted_by.iter().filter_map(|name| self.units.get(name));
-        wanting.any(|other| other.phase == UnitPhase::Up || other.facts.job_id() != 0)
+    fn is_wanted_by_started_unit(&self, unit: &GraphUnit) -> bool {
+        let mut wanting = unit.properties.links.wanted_by.iter().filter_map(|name| self.units.get(name));
+        wanting.any(|other| other.phase == UnitPhase::Up || other.properties.job_id() != 0)
     }
 
-    /// The failure that has kept a unit from ever starting.
+    /// Finds the required unit whose failure has kept `unit` from ever starting. Shortly after a boot, a required unit
+    /// that systemd has restarted counts as failed, even if it is up now.
     fn cause_from_failed_requirement(
         &self,
         unit: &GraphUnit,
         is_booting: bool,
         depth: usize,
     ) -> Option<(String, EndingEvent)> {
-        unit.facts.links.required().find_map(|name| {
+        unit.properties.links.required().find_map(|name| {
             let required = self.units.get(name)?;
-            if is_booting && required.facts.has_restarted() {
+            if is_booting && required.properties.has_restarted() {
                 return Some((name.clone(), EndingEvent::Failed));
             }
 

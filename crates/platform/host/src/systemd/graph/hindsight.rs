@@ -40,9 +40,11 @@ impl UnitGraph {
 
     /// A conflicting unit that started at about the time of the unit's stop, and whose job was not seen.
     pub(super) fn cause_from_unseen_conflict(&self, unit: &GraphUnit) -> Option<(String, EndingEvent)> {
-        let has_started =
-            |rival: &GraphUnit| rival.job.is_none() && unit.facts.stopped_near(rival.facts.start_began_at());
-        let rival = unit.facts.links.conflicts.iter().find(|name| self.units.get(*name).is_some_and(has_started))?;
+        let has_started = |rival: &GraphUnit| {
+            rival.job.is_none() && unit.properties.was_stopping_around(rival.properties.start_began_at())
+        };
+        let rival =
+            unit.properties.links.conflicts.iter().find(|name| self.units.get(*name).is_some_and(has_started))?;
         Some((rival.clone(), EndingEvent::Started))
     }
 
@@ -53,40 +55,41 @@ impl UnitGraph {
         if ending.event != EndingEvent::Failed || unit.phase != UnitPhase::Down {
             return None;
         }
-        let started_at = unit.facts.last_attempt_at();
+        let started_at = unit.properties.last_start_attempt_at();
 
         // A parent that has also hit its start limit does not leave `active` again, so only the job IDs show the order.
         let last_job = |unit: &GraphUnit| unit.job.as_ref().map(|job| job.id);
         let is_later = |parent: &&GraphUnit| {
-            let both_hit_limit = unit.facts.hit_start_limit() && parent.facts.hit_start_limit();
+            let both_hit_limit = unit.properties.hit_start_limit() && parent.properties.hit_start_limit();
             if both_hit_limit && parent.job.is_some() {
                 last_job(parent) > last_job(unit)
             } else {
-                parent.facts.left_active_at() > started_at
+                parent.properties.left_active_at() > started_at
             }
         };
 
-        let parent_names = unit.facts.links.part_of.iter().filter(|parent| **parent != ending.origin);
+        let parent_names = unit.properties.links.part_of.iter().filter(|parent| **parent != ending.origin);
         let parents = parent_names.filter_map(|parent| self.units.get(parent)).filter(is_later);
-        let down_parents = parents.filter(|parent| parent.phase == UnitPhase::Down && parent.facts.job_id() == 0);
+        let down_parents = parents.filter(|parent| parent.phase == UnitPhase::Down && parent.properties.job_id() == 0);
         let stop =
             down_parents.filter_map(GraphUnit::current_ending).find(|ending| ending.event == EndingEvent::Stopped)?;
         Some(stop.cause())
     }
 
-    /// The next subject whose stop counts as the operator's only because no known unit explains it.
+    /// Removes and returns the next subject's unit whose stop counts as the operator's only because no known unit
+    /// explains it.
     pub(in crate::systemd) fn take_unexplained_stop(&mut self) -> Option<String> {
         self.unexplained_stops.pop_first()
     }
 
-    pub(in crate::systemd) fn knows_conflict(&self, name: &str, rival: &String) -> bool {
-        self.properties(name).is_some_and(|facts| facts.links.conflicts.contains(rival))
+    pub(in crate::systemd) fn is_known_conflict(&self, name: &str, rival: &String) -> bool {
+        self.properties(name).is_some_and(|properties| properties.links.conflicts.contains(rival))
     }
 
     /// Adds a conflicting unit that systemd has loaded since the last full read. Its start may explain the stop.
     pub(in crate::systemd) fn add_conflict(&mut self, name: &str, rival: &str) {
         if let Some(unit) = self.units.get_mut(name) {
-            unit.facts.links.conflicts.push(rival.to_owned());
+            unit.properties.links.conflicts.push(rival.to_owned());
         }
         self.revise_endings();
     }
@@ -95,6 +98,6 @@ impl UnitGraph {
 impl GraphUnit {
     /// Whether a job has stopped the running unit, and no other unit is known to have caused that job.
     pub(super) fn has_unexplained_stop(&self, name: &str) -> bool {
-        self.was_ended_by(name, EndingEvent::Stopped) && self.job.as_ref().is_some_and(TrackedJob::may_stop)
+        self.was_ended_by(name, EndingEvent::Stopped) && self.job.as_ref().is_some_and(TrackedJob::may_stop_unit)
     }
 }

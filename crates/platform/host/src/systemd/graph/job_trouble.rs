@@ -9,64 +9,89 @@ use zeta_bft_policy::types::Timestamp;
 /// A timer with only `OnUnitActiveSec=` has no next run until its job has run once, which may follow in a moment.
 const TIMER_GRACE: Duration = Duration::from_mins(1);
 
+/// Trouble with a scheduled job, which is reported only if it lasts.
+pub(super) struct PendingTrouble {
+    pub(super) trouble: JobTrouble,
+    pub(super) since: Timestamp,
+    /// How long the trouble must last to count.
+    pub(super) grace: Duration,
+}
+
+/// An active timer that is meant to start its unit more than once.
+struct RepeatingTimer {
+    name: String,
+    /// When the timer or its unit last changed state.
+    changed_at: Timestamp,
+}
+
 impl UnitGraph {
-    /// Finds a run that has no time limit, or a timer that will not start the job again. Returns that trouble, when it
-    /// began, and how long it must last to count.
+    /// Finds a run that has no time limit, or a timer that will not start the job again.
     pub(super) fn job_trouble(
         &self,
         name: &str,
         unit: &GraphUnit,
-        reading: &JudgedUnit,
+        judged: &JudgedUnit,
         clocks: ClockReadings,
-    ) -> Option<(JobTrouble, Timestamp, Duration)> {
-        let facts = &unit.facts;
+    ) -> Option<PendingTrouble> {
+        let properties = &unit.properties;
         // systemd ends a stage that has a time limit. One without it may hang for ever.
         let long_run = |since: Option<Timestamp>| {
-            Some((JobTrouble::LongRun(facts.missing_time_limit()?), since?, JobTrouble::LONG_RUN))
+            let trouble = JobTrouble::LongRun(properties.missing_time_limit()?);
+            Some(PendingTrouble { trouble, since: since?, grace: JobTrouble::LONG_RUN })
         };
 
+        if !judged.state.is_running() {
+            return None;
+        }
+
         match unit.phase {
-            _ if !reading.state.is_running() => None,
-            UnitPhase::Starting => long_run(reading.state.began_at),
-            UnitPhase::Stopping => long_run(Some(facts.changed_at(clocks))),
-            UnitPhase::Down if facts.job_id() == 0 => {
+            UnitPhase::Starting => long_run(judged.state.began_at),
+            UnitPhase::Stopping => long_run(Some(properties.state_changed_at(clocks))),
+            UnitPhase::Down if properties.job_id() == 0 => {
                 if !self.all_triggers_have_elapsed(name, unit) {
                     return None;
                 }
-                let (timer, since) = self.repeating_timer(name, unit, clocks)?;
-                Some((JobTrouble::TimerElapsed(timer), since, TIMER_GRACE))
+                let timer = self.repeating_timer(name, unit, clocks)?;
+                let trouble = JobTrouble::TimerElapsed(timer.name);
+                Some(PendingTrouble { trouble, since: timer.changed_at, grace: TIMER_GRACE })
             }
-            UnitPhase::Up if facts.remains_without_process() => {
-                let (timer, since) = self.repeating_timer(name, unit, clocks)?;
-                Some((JobTrouble::TimerBlocked(timer), since, TIMER_GRACE))
+            UnitPhase::Up if properties.remains_without_process() => {
+                let timer = self.repeating_timer(name, unit, clocks)?;
+                let trouble = JobTrouble::TimerBlocked(timer.name);
+                Some(PendingTrouble { trouble, since: timer.changed_at, grace: TIMER_GRACE })
             }
-            UnitPhase::Up if reading.context.is_job && self.is_started_repeatedly(name, unit) => {
-                long_run(reading.state.active_since)
+            UnitPhase::Up if judged.context.is_job && self.is_started_repeatedly(name, unit) => {
+                long_run(judged.state.active_since)
             }
-            UnitPhase::Up | UnitPhase::Waiting | UnitPhase::Down => None,
+            UnitPhase::Up | UnitPhase::AwaitingRestart | UnitPhase::Down => None,
         }
     }
 
     /// Whether the unit has a repeating timer that may still fail to start it again. This ignores [`TIMER_GRACE`]: a
     /// boot, a restart of the timer or a manual run begins that period again, although it may have fixed nothing.
-    pub(super) fn is_timer_in_doubt(&self, name: &str, unit: &GraphUnit, clocks: ClockReadings) -> bool {
-        let will_repeat = self.active_triggers(name, unit).any(|(_, trigger)| trigger.facts.will_repeat(&unit.facts));
-        self.repeating_timer(name, unit, clocks).is_some() && (!will_repeat || unit.facts.remains_after_exit())
+    pub(super) fn may_timer_not_repeat(&self, name: &str, unit: &GraphUnit, clocks: ClockReadings) -> bool {
+        let will_repeat = self
+            .active_triggers(name, unit)
+            .any(|(_, trigger)| trigger.properties.will_trigger_again(&unit.properties));
+        self.repeating_timer(name, unit, clocks).is_some() && (!will_repeat || unit.properties.remains_after_exit())
     }
 
     fn all_triggers_have_elapsed(&self, name: &str, unit: &GraphUnit) -> bool {
-        self.active_triggers(name, unit).all(|(_, trigger)| trigger.facts.has_elapsed())
+        self.active_triggers(name, unit).all(|(_, trigger)| trigger.properties.is_elapsed_timer())
     }
 
     /// Whether a path unit or a repeating timer starts the unit. A timer that fires once may have started a daemon.
     fn is_started_repeatedly(&self, name: &str, unit: &GraphUnit) -> bool {
-        self.active_triggers(name, unit).any(|(trigger, known)| trigger.ends_with(".path") || known.facts.repeats())
+        self.active_triggers(name, unit)
+            .any(|(trigger_name, trigger)| trigger_name.ends_with(".path") || trigger.properties.is_repeating_timer())
     }
 
-    /// An active timer of the unit that is meant to repeat, and when it or the unit last changed.
-    fn repeating_timer(&self, name: &str, unit: &GraphUnit, clocks: ClockReadings) -> Option<(String, Timestamp)> {
-        let (timer, known) = self.active_triggers(name, unit).find(|(_, trigger)| trigger.facts.repeats())?;
-        Some((timer.to_owned(), known.facts.changed_at(clocks).max(unit.facts.changed_at(clocks))))
+    /// The unit's first active timer that is meant to repeat.
+    fn repeating_timer(&self, name: &str, unit: &GraphUnit, clocks: ClockReadings) -> Option<RepeatingTimer> {
+        let (timer_name, timer) =
+            self.active_triggers(name, unit).find(|(_, trigger)| trigger.properties.is_repeating_timer())?;
+        let changed_at = timer.properties.state_changed_at(clocks).max(unit.properties.state_changed_at(clocks));
+        Some(RepeatingTimer { name: timer_name.to_owned(), changed_at })
     }
 
     fn active_triggers<'a>(

@@ -20,26 +20,28 @@ pub(super) struct OtherJobs(BTreeMap<u32, OtherJob>);
 struct OtherJob {
     unit: String,
     /// The highest job ID of any followed unit when this job ended.
-    ended_at: Option<u32>,
+    highest_id_at_end: Option<u32>,
 }
 
 impl OtherJobs {
-    pub(super) fn mark_ended(&mut self, id: u32, newest_job: u32) {
-        if let Some(job) = self.0.get_mut(&id) {
-            job.ended_at = Some(newest_job);
+    /// Records that the job has ended. The highest job ID so far stands for the time, because job IDs only grow.
+    pub(super) fn mark_ended(&mut self, job_id: u32, highest_job_id: u32) {
+        if let Some(job) = self.0.get_mut(&job_id) {
+            job.highest_id_at_end = Some(highest_job_id);
         }
     }
 }
 
 impl UnitGraph {
-    /// Applies a `JobNew` D-Bus signal. For a unit that is followed, another signal has already shown the job.
+    /// Remembers the job from a `JobNew` D-Bus signal if it is for a service that is not followed. For a followed unit,
+    /// another signal has already shown the job.
     pub(in crate::systemd) fn apply_job_new(&mut self, name: &str, id: u32) {
         if self.units.get(name).is_some_and(|unit| unit.has_signals) || !name.ends_with(".service") {
             return;
         }
 
         let jobs = &mut self.other_jobs.0;
-        jobs.insert(id, OtherJob { unit: name.to_owned(), ended_at: None });
+        jobs.insert(id, OtherJob { unit: name.to_owned(), highest_id_at_end: None });
         if jobs.len() > MAX_JOBS {
             jobs.pop_first();
         }
@@ -54,15 +56,21 @@ impl UnitGraph {
         }
 
         let earlier = self.other_jobs.0.range(..stop.id).rev().map(|(_, job)| job);
-        let overlapping = earlier.filter(|job| job.ended_at.is_none_or(|newest| newest >= stop.id));
+        let overlapping = earlier.filter(|job| job.highest_id_at_end.is_none_or(|newest| newest >= stop.id));
         overlapping.take(MAX_SUSPECTS).map(|job| job.unit.clone()).collect()
     }
 
-    /// Applies the properties of a suspect. Returns whether it explains the unit's stop, or puts it in doubt.
-    pub(in crate::systemd) fn judge_suspect(&mut self, name: &str, suspect: &str, facts: &UnitProperties) -> bool {
-        let event = if facts.is_gone() {
+    /// Checks whether the service `suspect` may have stopped the unit `name`: it conflicts with that unit, or was
+    /// transient and is gone. If so, makes it the cause of the unit's unexplained stop, and returns true.
+    pub(in crate::systemd) fn try_blame_stop_on(
+        &mut self,
+        name: &str,
+        suspect: &str,
+        properties: &UnitProperties,
+    ) -> bool {
+        let event = if properties.is_not_found() {
             EndingEvent::Vanished
-        } else if facts.links.conflicts.iter().any(|rival| rival == name) {
+        } else if properties.links.conflicts.iter().any(|rival| rival == name) {
             EndingEvent::Started
         } else {
             return false;
@@ -74,11 +82,11 @@ impl UnitGraph {
         true
     }
 
-    /// Whether the operator may have stopped the unit, or another unit whose stop spread to it. If so, no repair may
-    /// start the unit.
-    pub(super) fn is_stop_in_doubt(&self, name: &str) -> bool {
-        let Some(own) = self.ending(name) else { return false };
-        own.event == EndingEvent::Vanished
-            || self.ending(&own.origin).is_some_and(|ending| ending.event == EndingEvent::Vanished)
+    /// Whether the unit's stop, or the stop that spread to it, is blamed on a transient unit that has vanished. The
+    /// operator may then have made the stop, so no repair may start the unit.
+    pub(super) fn may_be_operator_stop(&self, name: &str) -> bool {
+        let Some(unit_ending) = self.ending_if_down(name) else { return false };
+        unit_ending.event == EndingEvent::Vanished
+            || self.ending_if_down(&unit_ending.origin).is_some_and(|ending| ending.event == EndingEvent::Vanished)
     }
 }

@@ -116,8 +116,9 @@ impl Systemd {
         let now = Timestamp::from_nanos(self.now * 1000);
         let clocks = ClockReadings { boot: now, monotonic: now };
         self.graph.guess_endings(clocks);
-        let state = self.graph.units[APP].facts.unit_state(UnitMemory::default(), BootId::default(), clocks).unwrap();
-        self.graph.judge(APP, state, false, self.expected, clocks)
+        let state =
+            self.graph.units[APP].properties.unit_state(UnitMemory::default(), BootId::default(), clocks).unwrap();
+        self.graph.judge_unit(APP, state, false, self.expected, clocks)
     }
 
     fn read(&mut self) -> (UnitReading, Option<DownCause>) {
@@ -227,8 +228,8 @@ fn read_ahead_of_signals(events: impl Fn(&mut Systemd)) -> (UnitReading, Option<
     events(&mut ahead);
     systemd.graph = systemd.graph.for_new_connection();
     for unit in [APP, DB] {
-        systemd.graph.set_properties(unit, systemd.graph.units[unit].facts.clone());
-        systemd.graph.set_properties(unit, ahead.graph.units[unit].facts.clone());
+        systemd.graph.set_properties(unit, systemd.graph.units[unit].properties.clone());
+        systemd.graph.set_properties(unit, ahead.graph.units[unit].properties.clone());
     }
     systemd.graph.guess_endings(ClockReadings { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
 
@@ -265,11 +266,11 @@ fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
     assert_eq!(systemd.graph.stop_suspects(APP), ["rival.service"]);
 
     let mut rival = UnitProperties::default();
-    assert!(!systemd.graph.judge_suspect(APP, "rival.service", &rival));
+    assert!(!systemd.graph.try_blame_stop_on(APP, "rival.service", &rival));
     assert_eq!(systemd.read(), (STOPPED, None));
 
     rival.set_property("Conflicts", &vec![APP].into());
-    assert!(systemd.graph.judge_suspect(APP, "rival.service", &rival));
+    assert!(systemd.graph.try_blame_stop_on(APP, "rival.service", &rival));
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
 }
 
@@ -293,12 +294,12 @@ fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
 
     let mut systemd = Systemd::with("Wants");
     systemd.stop(APP);
-    systemd.graph.judge_suspect(APP, "run-1.service", &gone);
+    systemd.graph.try_blame_stop_on(APP, "run-1.service", &gone);
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::MaybeDisplacedBy("run-1.service".into()))));
 
     let mut systemd = Systemd::with("Wants");
     systemd.stop(DB);
-    systemd.graph.judge_suspect(DB, "run-1.service", &gone);
+    systemd.graph.try_blame_stop_on(DB, "run-1.service", &gone);
     systemd.exit(APP, 1);
     assert!(systemd.judge().context.start_side_effect().is_some_and(|why| why.contains(DB)));
 }
@@ -500,10 +501,10 @@ fn a_run_that_exceeds_its_time_limit_has_crashed() {
     systemd.forget();
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
 
-    let earlier = &systemd.graph.units[APP].facts;
+    let earlier = &systemd.graph.units[APP].properties;
     let mut raised = earlier.clone();
     raised.set_property("RuntimeMaxUSec", &u64::MAX.into());
-    raised.remember_time_out(earlier);
+    raised.remember_runtime_timeout(earlier);
     systemd.graph.set_properties(APP, raised);
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
 }

@@ -23,12 +23,12 @@ const MAX_READ_ATTEMPTS: usize = 5;
 /// A request to the observer task.
 #[derive(Debug)]
 pub enum ObserverRequest {
-    Read(SubjectName, oneshot::Sender<Result<UnitState, BackendError>>),
+    ReadState(SubjectName, oneshot::Sender<Result<UnitState, BackendError>>),
     /// Read a unit's state and, if it passes the [`JobOrder`]'s check, queue a systemd job at once. The reply is the
     /// job's D-Bus object path.
-    Order(JobOrder, oneshot::Sender<Result<String, BackendError>>),
+    QueueJob(JobOrder, oneshot::Sender<Result<String, BackendError>>),
     /// Wait for the result of the systemd job with this D-Bus object path.
-    Job(String, oneshot::Sender<String>),
+    AwaitJob(String, oneshot::Sender<String>),
 }
 
 /// Checks whether a unit's state allows a job.
@@ -58,7 +58,7 @@ struct AllowedJob {
     run: Incarnation,
     job: JobKind,
     /// When the last check of the unit's state, just before the action, began.
-    began: Timestamp,
+    check_began_at: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,28 +72,30 @@ pub enum JobKind {
 }
 
 impl UnitObserver {
-    pub(super) async fn handle_request(&mut self, ask: ObserverRequest) -> Result<(), BusError> {
-        match ask {
-            ObserverRequest::Read(subject, answer) => {
+    /// Carries out one request and sends its reply. The reply for a job that has not ended yet is sent when it ends. An
+    /// error means that talking to systemd failed.
+    pub(super) async fn handle_request(&mut self, request: ObserverRequest) -> Result<(), BusError> {
+        match request {
+            ObserverRequest::ReadState(subject, reply) => {
                 let current = self.current_state(&subject).await?;
-                let _ = answer.send(current.map(|(_, state)| state));
+                let _ = reply.send(current.map(|(_, state)| state));
             }
-            ObserverRequest::Order(order, answer) => match self.final_check(order).await {
+            ObserverRequest::QueueJob(order, reply) => match self.check_before_job(order).await {
                 Ok(Ok(allowed)) => {
                     let ordered = self.queue_job(allowed).await?;
-                    let _ = answer.send(ordered);
+                    let _ = reply.send(ordered);
                 }
-                Ok(Err(refused)) => drop(answer.send(Err(refused))),
-                Err(lost) => {
-                    let _ = answer.send(Err(final_check_error(&lost)));
-                    return Err(lost);
+                Ok(Err(refused)) => drop(reply.send(Err(refused))),
+                Err(error) => {
+                    let _ = reply.send(Err(final_check_error(&error)));
+                    return Err(error);
                 }
             },
-            ObserverRequest::Job(path, answer) => match self.ended_jobs.iter().find(|(job, _)| *job == path) {
-                Some((_, result)) => drop(answer.send(result.clone())),
+            ObserverRequest::AwaitJob(path, reply) => match self.ended_jobs.iter().find(|(job, _)| *job == path) {
+                Some((_, result)) => drop(reply.send(result.clone())),
                 None => {
-                    self.waiting.retain(|(_, caller)| !caller.is_closed());
-                    self.waiting.push((path, answer));
+                    self.job_waiters.retain(|(_, caller)| !caller.is_closed());
+                    self.job_waiters.push((path, reply));
                 }
             },
         }
@@ -102,11 +104,11 @@ impl UnitObserver {
     }
 
     /// Asks systemd whether the system is shutting down, if a D-Bus signal suggested a change.
-    pub(super) async fn ask_whether_stopping(&mut self) -> Result<(), BusError> {
-        while std::mem::take(&mut self.ask_whether_stopping) {
+    pub(super) async fn refresh_shutdown_state(&mut self) -> Result<(), BusError> {
+        while std::mem::take(&mut self.must_check_shutdown) {
             let manager = self.manager.clone();
-            self.stopping = self.await_reply(manager.system_state()).await?? == "stopping";
-            self.news.push(BackendEvent::Stopping(self.stopping));
+            self.is_shutting_down = self.await_reply(manager.system_state()).await?? == "stopping";
+            self.pending_events.push(BackendEvent::Stopping(self.is_shutting_down));
         }
         Ok(())
     }
@@ -124,8 +126,8 @@ impl UnitObserver {
         if self.confirmed_state(&path).await?.is_none() {
             self.read_unit(&path).await?;
         }
-        self.ask_whether_stopping().await?;
-        if self.stopping {
+        self.refresh_shutdown_state().await?;
+        if self.is_shutting_down {
             return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
 
@@ -142,7 +144,7 @@ impl UnitObserver {
             self.await_reply(bus::read_key_properties(self.connection.clone(), path.to_owned(), unit)).await??;
 
         match self.units.get(path) {
-            Some(watched) if watched.facts.agrees_with(&fresh) => Ok(watched.state()),
+            Some(watched) if watched.properties.agrees_with(&fresh) => Ok(watched.state()),
             _ => Ok(None),
         }
     }
@@ -152,10 +154,10 @@ impl UnitObserver {
         // A read takes at least two D-Bus calls. A change between them would mix two states, so retry if a D-Bus signal
         // for the unit arrived meanwhile.
         for _ in 0..MAX_READ_ATTEMPTS {
-            let before = self.units.get(path).map(|watched| watched.signals);
-            let facts = self.await_reply(bus::read_properties(self.connection.clone(), path.to_owned())).await??;
-            if self.units.get(path).map(|watched| watched.signals) == before {
-                self.store_and_recompute(path, facts);
+            let before = self.units.get(path).map(|watched| watched.signal_count);
+            let properties = self.await_reply(bus::read_properties(self.connection.clone(), path.to_owned())).await??;
+            if self.units.get(path).map(|watched| watched.signal_count) == before {
+                self.store_and_recompute(path, properties);
                 break;
             }
         }
@@ -163,14 +165,16 @@ impl UnitObserver {
     }
 
     /// The last check before a repair's systemd job is queued: reads the unit's state and passes it to `order.check`.
-    /// If this fails, the unit has not been touched.
-    async fn final_check(&mut self, order: JobOrder) -> Result<Result<AllowedJob, BackendError>, BusError> {
+    /// It also refuses during a shutdown, and refuses a restart that would have a forbidden effect on another unit.
+    ///
+    /// The outer error means that talking to systemd failed, and the inner one is a refusal. Neither touches the unit.
+    async fn check_before_job(&mut self, order: JobOrder) -> Result<Result<AllowedJob, BackendError>, BusError> {
         let JobOrder { subject, run, check, job } = order;
         let found = self.units.iter().find(|(_, watched)| watched.subject == subject);
         let Some((path, unit)) = found.map(|(path, watched)| (path.clone(), watched.unit.clone())) else {
             return Ok(Err(BackendError::Refused(format!("{subject} is not a configured subject"))));
         };
-        if job != JobKind::Stop && self.units.get(&path).is_some_and(|watched| !watched.facts.is_down()) {
+        if job != JobKind::Stop && self.units.get(&path).is_some_and(|watched| !watched.properties.is_down()) {
             self.look_for_new_dependants(&path).await?;
         }
 
@@ -181,7 +185,7 @@ impl UnitObserver {
             state = self.confirmed_state(&path).await?;
         }
 
-        if self.stopping || self.ask_whether_stopping {
+        if self.is_shutting_down || self.must_check_shutdown {
             return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
         let side_effect = self.units.get(&path).and_then(|watched| watched.details.context.start_side_effect());
@@ -194,13 +198,13 @@ impl UnitObserver {
             return Ok(Err(BackendError::Untouched(format!("systemd reports no usable state for {unit}"))));
         };
 
-        Ok(check(&state).map(|()| AllowedJob { path, unit, run, job, began }))
+        Ok(check(&state).map(|()| AllowedJob { path, unit, run, job, check_began_at: began }))
     }
 
     /// Reads any unit that has come to depend on this one. systemd sends no D-Bus signal when it loads such a unit.
     async fn look_for_new_dependants(&mut self, path: &str) -> Result<(), BusError> {
         let current = self.await_reply(bus::read_dependants(self.connection.clone(), path.to_owned())).await??;
-        if self.units.get(path).is_some_and(|watched| watched.facts.links.dependants().ne(current.dependants())) {
+        if self.units.get(path).is_some_and(|watched| watched.properties.links.dependants().ne(current.dependants())) {
             self.read_unit(path).await?;
         }
 
@@ -213,7 +217,7 @@ impl UnitObserver {
     /// signals of that stop then arrive before the reply to our call. In that case we stop the unit again, so that the
     /// operator's stop wins.
     async fn queue_job(&mut self, allowed: AllowedJob) -> Result<Result<String, BackendError>, BusError> {
-        let AllowedJob { path, unit, run, job, began } = allowed;
+        let AllowedJob { path, unit, run, job, check_began_at: began } = allowed;
         if let Some(watched) = self.units.get_mut(&path) {
             watched.was_stopped_since_check = false;
         }
@@ -225,7 +229,7 @@ impl UnitObserver {
             return classify_job_error(error);
         }
 
-        let is_down = self.units.get(&path).is_some_and(|watched| watched.facts.is_down());
+        let is_down = self.units.get(&path).is_some_and(|watched| watched.properties.is_down());
         let queued = match job {
             JobKind::Restart | JobKind::ResetAndRestart if is_down => {
                 self.await_reply(manager.start_unit(&unit, JOB_MODE_FAIL)).await?
@@ -236,7 +240,7 @@ impl UnitObserver {
             JobKind::Stop => {
                 // If a start job is left over from a crash, use job mode `replace`, because mode `fail` would refuse
                 // the stop.
-                let leftover = self.units.get(&path).is_some_and(|watched| watched.facts.has_leftover_job());
+                let leftover = self.units.get(&path).is_some_and(|watched| watched.properties.has_leftover_job());
                 self.await_reply(manager.stop_unit(&unit, if leftover { "replace" } else { JOB_MODE_FAIL })).await?
             }
         };
@@ -249,10 +253,9 @@ impl UnitObserver {
         tracing::info!(unit, ?job, window_us, "queued systemd job");
 
         // If the start limit refuses our job, that job may have ended by now too.
-        let was_stopped = self
-            .units
-            .get(&path)
-            .is_some_and(|watched| watched.was_stopped_since_check || watched.memory.stopped == Some(run.invocation));
+        let was_stopped = self.units.get(&path).is_some_and(|watched| {
+            watched.was_stopped_since_check || watched.memory.stopped_invocation == Some(run.invocation)
+        });
         if job != JobKind::Stop && was_stopped {
             tracing::warn!(unit, "the operator stopped the unit during the restart; stopping it again");
             // Use mode `replace`, because this stop must cancel our own restart job.
@@ -265,17 +268,17 @@ impl UnitObserver {
 }
 
 impl ObserverRequest {
-    /// Rejects a pending request after the D-Bus connection was lost. An `Order` gets the error `Untouched`, so its
+    /// Rejects a pending request after the D-Bus connection was lost. `QueueJob` gets the error `Untouched`, so its
     /// sender knows that the unit was not changed. For other requests, the reply channel is just closed.
-    pub(in crate::systemd) fn reject(self, lost: &BusError) {
-        if let Self::Order(_, answer) = self {
-            let _ = answer.send(Err(final_check_error(lost)));
+    pub(in crate::systemd) fn reject(self, error: &BusError) {
+        if let Self::QueueJob(_, reply) = self {
+            let _ = reply.send(Err(final_check_error(error)));
         }
     }
 }
 
-fn final_check_error(lost: &BusError) -> BackendError {
-    BackendError::Untouched(format!("the final state check failed: {lost}"))
+fn final_check_error(error: &BusError) -> BackendError {
+    BackendError::Untouched(format!("the final state check failed: {error}"))
 }
 
 /// Classifies an error from queueing a job. Only an error from systemd, or access denied by the bus, proves that
@@ -302,7 +305,7 @@ mod tests {
         let run = Incarnation::default();
         let order = JobOrder { subject, run, check: Box::new(|_| Ok(())), job: JobKind::Restart };
         let (answer, mut queued) = oneshot::channel();
-        ObserverRequest::Order(order, answer).reject(&BusError::Late);
+        ObserverRequest::QueueJob(order, answer).reject(&BusError::ConnectTimeout);
         assert!(matches!(queued.try_recv(), Ok(Err(BackendError::Untouched(_)))));
     }
 }

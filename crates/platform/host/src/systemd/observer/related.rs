@@ -18,16 +18,16 @@ impl Subscriptions {
     }
 
     /// Subscribes to a unit's signals. Beyond [`bus::MAX_FOLLOWED`] units, one subscription covers all units.
-    async fn follow(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
+    async fn subscribe(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
         let followed = self.names.len();
         let was_followed = self.names.insert(path.to_owned(), unit.to_owned()).is_some();
         if was_followed || followed > bus::MAX_FOLLOWED {
             return Ok(());
         }
         if followed == bus::MAX_FOLLOWED {
-            return bus::follow_all_units(&self.bus).await;
+            return bus::subscribe_to_all_units(&self.bus).await;
         }
-        bus::follow_unit(&self.bus, path).await
+        bus::subscribe_to_unit(&self.bus, path).await
     }
 
     pub(super) fn unit_name(&self, path: &str) -> Option<&str> {
@@ -36,18 +36,20 @@ impl Subscriptions {
 }
 
 impl UnitObserver {
-    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
-        self.inbox.await_deferring_signals(self.subscriptions.follow(path, unit)).await?
+    /// Subscribes to a unit's D-Bus signals. Signals that arrive meanwhile are kept for later.
+    pub(super) async fn subscribe_to_unit(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
+        self.inbox.await_deferring_signals(self.subscriptions.subscribe(path, unit)).await?
     }
 
-    /// Reads the related units, and then those that their dependencies lead to.
+    /// Reads the units that are related to the subjects, and repeats that until their dependencies lead to no new unit.
+    /// Then drops the units that are no longer related.
     pub(super) async fn read_related_units(&mut self) -> Result<(), BusError> {
         let mut read = BTreeSet::new();
         loop {
             let related = self.graph.related_units();
             let unread: Vec<_> = related.difference(&read).cloned().collect();
             if unread.is_empty() {
-                self.graph.keep_only(&related);
+                self.graph.retain_related(&related);
                 return Ok(());
             }
 
@@ -58,11 +60,12 @@ impl UnitObserver {
         }
     }
 
+    /// Subscribes to a unit that is not a subject, and stores its properties in the graph.
     async fn read_related_unit(&mut self, unit: &str) -> Result<(), BusError> {
         let path = bus::unit_object_path(unit);
-        self.follow(&path, unit).await?;
+        self.subscribe_to_unit(&path, unit).await?;
         match self.inbox.await_deferring_signals(bus::read_properties(self.connection.clone(), path)).await? {
-            Ok(facts) => self.graph.set_properties(unit, facts),
+            Ok(properties) => self.graph.set_properties(unit, properties),
             // One unreadable dependency must not make every subject's state unknown.
             Err(BusError::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
             Err(lost) => return Err(lost),
@@ -74,10 +77,10 @@ impl UnitObserver {
     /// only once it has loaded the other unit, and sends no D-Bus signal about that.
     pub(super) async fn look_for_new_conflicts(&mut self) -> Result<(), BusError> {
         while let Some(unit) = self.graph.take_unexplained_stop() {
-            let facts =
+            let properties =
                 self.await_reply(bus::read_properties(self.connection.clone(), bus::unit_object_path(&unit))).await??;
-            for rival in facts.links.conflicts {
-                if !self.graph.knows_conflict(&unit, &rival) {
+            for rival in properties.links.conflicts {
+                if !self.graph.is_known_conflict(&unit, &rival) {
                     self.read_related_unit(&rival).await?;
                     self.graph.add_conflict(&unit, &rival);
                     self.recompute_all_states();
@@ -92,15 +95,15 @@ impl UnitObserver {
     /// systemd load it again, which shows its conflicts.
     async fn look_for_finished_conflict(&mut self, unit: &str) -> Result<(), BusError> {
         for suspect in self.graph.stop_suspects(unit) {
-            let facts = match self
+            let properties = match self
                 .await_reply(bus::read_properties(self.connection.clone(), bus::unit_object_path(&suspect)))
                 .await?
             {
-                Ok(facts) => facts,
+                Ok(properties) => properties,
                 Err(BusError::Call(_)) => continue,
                 Err(lost) => return Err(lost),
             };
-            if self.graph.judge_suspect(unit, &suspect, &facts) {
+            if self.graph.try_blame_stop_on(unit, &suspect, &properties) {
                 self.recompute_all_states();
                 break;
             }

@@ -33,7 +33,7 @@ impl UnitObserver {
             let (name, _, _): (&str, &str, &str) = body.deserialize()?;
             return if name == SYSTEMD { Err(BusError::OwnerChanged) } else { Ok(false) };
         }
-        if sender != self.owner {
+        if sender != self.systemd_bus_name {
             return Ok(false);
         }
 
@@ -47,13 +47,13 @@ impl UnitObserver {
             "JobNew" => {
                 let body = message.body();
                 let (id, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
-                self.ask_whether_stopping |= unit == bus::SHUTDOWN_TARGET;
+                self.must_check_shutdown |= unit == bus::SHUTDOWN_TARGET;
                 self.graph.apply_job_new(unit, id);
             }
             "JobRemoved" => {
                 let body = message.body();
                 let (id, job, unit, result): (u32, zbus::ObjectPath<'_>, &str, &str) = body.deserialize()?;
-                self.ask_whether_stopping |= unit == bus::SHUTDOWN_TARGET;
+                self.must_check_shutdown |= unit == bus::SHUTDOWN_TARGET;
                 self.on_job_removed(id, job.as_str(), unit, result);
             }
             "Reloading" => {
@@ -69,14 +69,16 @@ impl UnitObserver {
         Ok(false)
     }
 
+    /// Applies a `PropertiesChanged` signal. For a repair step's unit, it only notes whether the step runs. For any
+    /// other unit, it updates the cached properties. Then it recomputes the states that the change can affect.
     fn on_properties_changed(&mut self, path: &str, message: &Message) -> Result<(), BusError> {
         let body = message.body();
         let (interface, changed, _): (&str, BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize()?;
-        if let Some((subject, runs)) = self.rungs.get_mut(path) {
+        if let Some((subject, is_running)) = self.repair_step_units.get_mut(path) {
             if interface == UNIT {
-                let mut facts = UnitProperties::default();
-                changed.iter().for_each(|(name, value)| facts.set_property(name, value));
-                *runs = facts.is_busy();
+                let mut properties = UnitProperties::default();
+                changed.iter().for_each(|(name, value)| properties.set_property(name, value));
+                *is_running = properties.is_busy();
                 let subject = subject.clone();
                 let subject_unit = self.units.iter().find(|(_, watched)| watched.subject == subject);
                 if let Some(path) = subject_unit.map(|(path, _)| path.clone()) {
@@ -90,8 +92,8 @@ impl UnitObserver {
         let is_complete = interface == UNIT;
         let affects_others = self.graph.apply_signal(unit, &changed, is_complete);
         if let Some(watched) = self.units.get_mut(path) {
-            watched.signals += 1;
-            watched.facts.apply_signal(&changed);
+            watched.signal_count += 1;
+            watched.properties.apply_signal(&changed);
         }
 
         if affects_others {
@@ -102,8 +104,10 @@ impl UnitObserver {
         Ok(())
     }
 
-    fn on_job_removed(&mut self, id: u32, job: &str, unit: &str, result: &str) {
-        if let Some(end) = self.graph.apply_job_removed(unit, id, result) {
+    /// Applies a `JobRemoved` signal to the unit, sends the result to the callers that wait for the job, and keeps it
+    /// for those that ask later.
+    fn on_job_removed(&mut self, job_id: u32, job_path: &str, unit: &str, result: &str) {
+        if let Some(end) = self.graph.apply_job_removed(unit, job_id, result) {
             self.units
                 .values_mut()
                 .filter(|watched| watched.unit == unit)
@@ -111,12 +115,12 @@ impl UnitObserver {
             self.recompute_all_states();
         }
 
-        for (_, caller) in self.waiting.extract_if(.., |(awaited_job, _)| awaited_job.as_str() == job) {
+        for (_, caller) in self.job_waiters.extract_if(.., |(awaited_job, _)| awaited_job.as_str() == job_path) {
             // Ignore the error if the caller has stopped waiting.
             let _ = caller.send(result.to_owned());
         }
 
-        self.ended_jobs.push_back((job.to_owned(), result.to_owned()));
+        self.ended_jobs.push_back((job_path.to_owned(), result.to_owned()));
         if self.ended_jobs.len() > MAX_ENDED_JOBS {
             self.ended_jobs.pop_front();
         }

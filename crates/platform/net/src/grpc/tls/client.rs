@@ -2,7 +2,7 @@
 
 use super::identity::TlsIdentity;
 use super::{ExpectedServer, KeyHolder};
-use crate::grpc::client::{CONNECT_LIMIT, KEEP_ALIVE, channel_over};
+use crate::grpc::client::{CONNECT_LIMIT, KEEP_ALIVE, single_use_channel};
 use crate::grpc::running::ClosableStream;
 use rustls::AlertDescription;
 use rustls::pki_types::ServerName;
@@ -38,24 +38,30 @@ pub enum TlsConnectError {
 }
 
 impl TlsIdentity {
-    /// Connects within [`CONNECT_LIMIT`], checks that the server is the `wanted` one, and waits until it accepts this
+    /// Connects within [`CONNECT_LIMIT`], checks that the server is the expected one, and waits until it accepts this
     /// client. Returns a channel that never reconnects, and the server's identity.
     pub async fn connect(
         &self,
         address: SocketAddr,
-        wanted: ExpectedServer,
+        expected_server: ExpectedServer,
     ) -> Result<(Channel, KeyHolder), TlsConnectError> {
-        let dialled = tokio::time::timeout(CONNECT_LIMIT, self.dial(address, wanted));
+        let dialled = tokio::time::timeout(CONNECT_LIMIT, self.dial(address, expected_server));
         dialled.await.unwrap_or(Err(TlsConnectError::TimedOut { address }))
     }
 
-    async fn dial(&self, address: SocketAddr, wanted: ExpectedServer) -> Result<(Channel, KeyHolder), TlsConnectError> {
+    /// Connects over TCP, does the TLS and HTTP/2 handshakes without a time limit, and returns the channel and the
+    /// server's identity. The channel closes if the server's certificate stops being accepted.
+    async fn dial(
+        &self,
+        address: SocketAddr,
+        expected_server: ExpectedServer,
+    ) -> Result<(Channel, KeyHolder), TlsConnectError> {
         let not_trusted = |source: io::Error| match received_alert(&source) {
             Some(alert) => TlsConnectError::Unwelcome { address, alert },
             None => TlsConnectError::NotTrusted { address, source },
         };
-        let loaded = self.current_config().ok_or(TlsConnectError::Unable)?;
-        let config = loaded.client_config(wanted).map_err(|error| not_trusted(io::Error::other(error)))?;
+        let tls_config = self.current_config().ok_or(TlsConnectError::Unable)?;
+        let config = tls_config.client_config(expected_server).map_err(|error| not_trusted(io::Error::other(error)))?;
 
         let refused = |source| TlsConnectError::Refused { address, source };
         let tcp = TcpStream::connect(address).await.map_err(refused)?;
@@ -65,7 +71,7 @@ impl TlsIdentity {
         let stream = TlsConnector::from(config).connect(name, tcp).await.map_err(not_trusted)?;
         let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let holder =
-            loaded.verified_holder(&chain).ok_or_else(|| not_trusted(io::ErrorKind::PermissionDenied.into()))?;
+            tls_config.verified_holder(&chain).ok_or_else(|| not_trusted(io::ErrorKind::PermissionDenied.into()))?;
 
         // Wait for the server's HTTP/2 preface (RFC 9113, 3.4), which shows that it accepted our certificate. The
         // handshake does not show that, because in TLS 1.3 the client finishes before the server has verified it.
@@ -75,7 +81,7 @@ impl TlsIdentity {
         }
 
         let revoked = self.clone().wait_until_revoked(chain, holder.clone());
-        let channel = channel_over(ClosableStream::new(stream, (), revoked), KEEP_ALIVE).await;
+        let channel = single_use_channel(ClosableStream::new(stream, (), revoked), KEEP_ALIVE).await;
         let channel = channel.map_err(|source| TlsConnectError::Handshake { address, source })?;
         Ok((channel, holder))
     }

@@ -108,17 +108,17 @@ type InspectorFile = Result<Vec<u8>, (io::ErrorKind, String)>;
 
 impl TlsFileContents {
     /// Reads the CA, this endpoint's certificate, the roster and the inspectors' certificates. This is blocking I/O.
-    pub(super) fn read(place: &TlsPaths) -> Result<Self, TlsMaterialError> {
-        Self::with_certificate(read_required_file(&place.certificate)?, place)
+    pub(super) fn read(tls_paths: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::with_certificate(read_required_file(&tls_paths.certificate)?, tls_paths)
     }
 
     /// Reads the TLS files, but uses `certificate` in place of the endpoint's own certificate file.
-    fn with_certificate(certificate: Vec<u8>, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
+    fn with_certificate(certificate: Vec<u8>, tls_paths: &TlsPaths) -> Result<Self, TlsMaterialError> {
         Ok(Self {
-            ca: read_required_file(&place.ca)?,
+            ca: read_required_file(&tls_paths.ca)?,
             certificate,
-            roster: read_required_file(&place.roster)?,
-            inspectors: place.inspectors.as_deref().map(read_certificates).unwrap_or_default(),
+            roster: read_required_file(&tls_paths.roster)?,
+            inspectors: tls_paths.inspectors.as_deref().map(read_certificates).unwrap_or_default(),
         })
     }
 }
@@ -139,28 +139,30 @@ pub struct TlsMaterial {
 impl TlsMaterial {
     /// Reads and parses the files. Blocks on the file system. An expired certificate is not an error here, but peers
     /// will reject it.
-    pub fn read(place: &TlsPaths) -> Result<Self, TlsMaterialError> {
-        Self::parse(&TlsFileContents::read(place)?, place)
+    pub fn read(tls_paths: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::parse(&TlsFileContents::read(tls_paths)?, tls_paths)
     }
 
     /// As [`Self::read`], with `pem` in place of the endpoint's own certificate file.
-    pub fn with(pem: &str, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
-        Self::parse(&TlsFileContents::with_certificate(pem.into(), place)?, place)
+    pub fn with(pem: &str, tls_paths: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::parse(&TlsFileContents::with_certificate(pem.into(), tls_paths)?, tls_paths)
     }
 
-    pub(super) fn parse(files: &TlsFileContents, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
+    /// Parses the CA, this endpoint's certificate and the roster, and pins the keys of the agents and inspectors. An
+    /// invalid inspector file is only recorded. `tls_paths` names the files in errors.
+    pub(super) fn parse(files: &TlsFileContents, tls_paths: &TlsPaths) -> Result<Self, TlsMaterialError> {
         let mut roots = RootCertStore::empty();
-        let authorities = parse_chain(&files.ca, &place.ca)?;
+        let authorities = parse_chain(&files.ca, &tls_paths.ca)?;
         for authority in &authorities {
-            roots.add(authority.clone()).map_err(|error| malformed_error(&place.ca, error))?;
+            roots.add(authority.clone()).map_err(|error| malformed_error(&tls_paths.ca, error))?;
         }
 
-        let chain = parse_chain(&files.certificate, &place.certificate)?;
-        let own_expiry = earliest_expiry(&chain, &place.certificate)?;
-        let ca_expiry = earliest_expiry(&authorities, &place.ca)?;
+        let chain = parse_chain(&files.certificate, &tls_paths.certificate)?;
+        let own_expiry = earliest_expiry(&chain, &tls_paths.certificate)?;
+        let ca_expiry = earliest_expiry(&authorities, &tls_paths.ca)?;
 
-        let envelope =
-            decode_envelope(&files.roster).map_err(|_| TlsMaterialError::NoRoster { path: place.roster.clone() })?;
+        let envelope = decode_envelope(&files.roster)
+            .map_err(|_| TlsMaterialError::NoRoster { path: tls_paths.roster.clone() })?;
         let roster = roster::verify_envelope(&envelope, &Proto)?;
         let agents =
             roster.members().map(|member| (public_key_info(&member.key), KeyHolder::Agent(member.persona.clone())));
@@ -188,9 +190,9 @@ impl TlsMaterial {
     }
 
     /// Checks that the endpoint's own certificate is for `key`.
-    pub fn check_own(&self, key: &PublicKey, place: &TlsPaths) -> Result<(), TlsMaterialError> {
-        let same = certificate_key(self.chain.first(), &place.certificate)? == public_key_info(key);
-        if same { Ok(()) } else { Err(TlsMaterialError::OtherKey { path: place.certificate.clone() }) }
+    pub fn check_own(&self, key: &PublicKey, tls_paths: &TlsPaths) -> Result<(), TlsMaterialError> {
+        let same = certificate_key(self.chain.first(), &tls_paths.certificate)? == public_key_info(key);
+        if same { Ok(()) } else { Err(TlsMaterialError::OtherKey { path: tls_paths.certificate.clone() }) }
     }
 
     /// Verifies the endpoint's own certificate against the CA, as a peer would.
@@ -224,8 +226,8 @@ impl TlsMaterial {
 
 /// Adds an inspector's public key to the accepted keys in `pins`. Fails if the file is invalid or the key already
 /// belongs to another holder.
-fn pin_inspector(pins: &mut PinnedKeys, path: &Path, found: &InspectorFile) -> Result<(), TlsMaterialError> {
-    let pem = found.as_ref().map_err(|(kind, message)| TlsMaterialError::Unreadable {
+fn pin_inspector(pins: &mut PinnedKeys, path: &Path, file: &InspectorFile) -> Result<(), TlsMaterialError> {
+    let pem = file.as_ref().map_err(|(kind, message)| TlsMaterialError::Unreadable {
         path: path.to_owned(),
         source: io::Error::new(*kind, message.clone()),
     })?;
@@ -248,6 +250,7 @@ pub(super) fn public_key_info(key: &PublicKey) -> Vec<u8> {
     [ED25519_SPKI.as_slice(), &key.0].concat()
 }
 
+/// The certificate's public key, as a SubjectPublicKeyInfo. `path` names its file in errors.
 fn certificate_key(leaf: Option<&CertificateDer<'_>>, path: &Path) -> Result<Vec<u8>, TlsMaterialError> {
     let leaf = leaf.ok_or_else(|| malformed_error(path, "no certificate found"))?;
     let parsed = ParsedCertificate::try_from(leaf).map_err(|error| malformed_error(path, error))?;
@@ -279,16 +282,17 @@ fn read_required_file(path: &Path) -> Result<Vec<u8>, TlsMaterialError> {
 }
 
 fn read_tls_file(path: &Path) -> io::Result<Vec<u8>> {
-    zeta_bft_host::files::read_limited(zeta_bft_host::files::open_plain(path)?, MAX_BYTES)
+    zeta_bft_host::files::read_limited(zeta_bft_host::files::open_no_follow(path)?, MAX_BYTES)
 }
 
-/// Reads the `.crt` files in a directory. The result is empty if the directory does not exist.
+/// Reads the `.crt` files in a directory, each to its content or its error. The result is empty if the directory does
+/// not exist. If it cannot be listed, the result is one error under the directory's own path.
 fn read_certificates(directory: &Path) -> BTreeMap<PathBuf, InspectorFile> {
-    let found = |read: io::Result<Vec<u8>>| read.map_err(|error| (error.kind(), error.to_string()));
+    let to_entry = |read: io::Result<Vec<u8>>| read.map_err(|error| (error.kind(), error.to_string()));
     match list_certificates(directory) {
-        Ok(paths) => paths.iter().map(|path| (path.clone(), found(read_tls_file(path)))).collect(),
+        Ok(paths) => paths.iter().map(|path| (path.clone(), to_entry(read_tls_file(path)))).collect(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
-        Err(error) => [(directory.to_owned(), found(Err(error)))].into(),
+        Err(error) => [(directory.to_owned(), to_entry(Err(error)))].into(),
     }
 }
 

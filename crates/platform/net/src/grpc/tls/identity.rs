@@ -29,11 +29,11 @@ pub struct TlsKeyError(#[source] Error);
 /// This process's TLS key and certificates, used both as a server and as a client. Clones share the loaded files.
 #[derive(Clone, Debug)]
 pub struct TlsIdentity {
-    place: Arc<TlsPaths>,
+    tls_paths: Arc<TlsPaths>,
     key: Arc<dyn rustls::sign::SigningKey>,
-    public: PublicKey,
+    public_key: PublicKey,
     /// The files as last read, or the read error.
-    last: Arc<Mutex<Option<Result<TlsFileContents, String>>>>,
+    last_read: Arc<Mutex<Option<Result<TlsFileContents, String>>>>,
     versions: watch::Sender<ConfigVersions>,
 }
 
@@ -41,17 +41,17 @@ impl TlsIdentity {
     /// Loads the files once; [`Self::follow`] reloads them. Blocks on the file system.
     ///
     /// Invalid files are logged rather than returned as an error, and all connections are refused until they are fixed.
-    pub fn new(place: TlsPaths, key: &SigningKey) -> Result<Self, TlsKeyError> {
+    pub fn new(tls_paths: TlsPaths, key: &SigningKey) -> Result<Self, TlsKeyError> {
         let pkcs8 = Zeroizing::new([ED25519_PKCS8.as_slice(), key.seed().as_slice()].concat());
         let private = PrivatePkcs8KeyDer::from(pkcs8.as_slice());
         let identity = Self {
-            place: Arc::new(place),
+            tls_paths: Arc::new(tls_paths),
             key: rustls::crypto::ring::sign::any_eddsa_type(&private).map_err(TlsKeyError)?,
-            public: key.public(),
-            last: Arc::default(),
+            public_key: key.public(),
+            last_read: Arc::default(),
             versions: watch::Sender::default(),
         };
-        identity.apply_files(TlsFileContents::read(&identity.place));
+        identity.apply_files(TlsFileContents::read(&identity.tls_paths));
         Ok(identity)
     }
 
@@ -61,19 +61,20 @@ impl TlsIdentity {
         loop {
             report(self.current_config().as_deref().map(|loaded| &loaded.material));
             tokio::time::sleep(RELOAD_INTERVAL).await;
-            let place = Arc::clone(&self.place);
+            let tls_paths = Arc::clone(&self.tls_paths);
             // Read on a blocking thread, so that a hung disk cannot block the agent.
-            if let Ok(read) = tokio::task::spawn_blocking(move || TlsFileContents::read(&place)).await {
+            if let Ok(read) = tokio::task::spawn_blocking(move || TlsFileContents::read(&tls_paths)).await {
                 self.apply_files(read);
             }
         }
     }
 
-    /// Rebuilds the TLS configuration if the files have changed.
+    /// Rebuilds the TLS configuration if the files have changed, and logs the result. If they are invalid, there is no
+    /// current configuration, and the last valid one is kept for the open connections.
     fn apply_files(&self, read: Result<TlsFileContents, TlsMaterialError>) {
         let read = read.map_err(|error| error.to_string());
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.as_ref() == Some(&read) {
+        let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_read.as_ref() == Some(&read) {
             return;
         }
 
@@ -104,12 +105,13 @@ impl TlsIdentity {
                 versions.last_valid.clone_from(&versions.current);
             }
         });
-        *last = Some(read);
+        *last_read = Some(read);
     }
 
+    /// Parses the files, checks that the certificate is for this endpoint's key, and builds the TLS configuration.
     fn build_config(&self, files: &TlsFileContents) -> Result<TlsConfig, String> {
-        let material = TlsMaterial::parse(files, &self.place).map_err(|error| error.to_string())?;
-        material.check_own(&self.public, &self.place).map_err(|error| error.to_string())?;
+        let material = TlsMaterial::parse(files, &self.tls_paths).map_err(|error| error.to_string())?;
+        material.check_own(&self.public_key, &self.tls_paths).map_err(|error| error.to_string())?;
         TlsConfig::new(material, &self.key).map_err(|error| error.to_string())
     }
 
@@ -154,6 +156,8 @@ pub struct TlsConfig {
 }
 
 impl TlsConfig {
+    /// Builds a TLS 1.3 configuration that presents our certificate, and accepts only clients that the CA has signed
+    /// and whose key is pinned.
     fn new(material: TlsMaterial, key: &Arc<dyn rustls::sign::SigningKey>) -> Result<Self, Error> {
         let certified = Arc::new(CertifiedKey::new(material.chain.clone(), Arc::clone(key)));
         let verifier = Arc::new(PinnedKeyVerifier {

@@ -120,6 +120,7 @@ impl<'a> CertificateAuthority<'a> {
         self.issue_leaf("inspector", name.as_str(), key, &[ExtendedKeyUsagePurpose::ClientAuth], validity)
     }
 
+    /// Issues a PEM certificate for `key`. `role` and `name` go into its common name and its `zeta-bft://` URI.
     fn issue_leaf(
         &self,
         role: &str,

@@ -42,10 +42,10 @@ impl PinnedKeyVerifier {
     pub(super) fn verify_client(
         &self,
         leaf: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<&KeyHolder, Error> {
-        self.clients.verify_client_cert(leaf, rest, now)?;
+        self.clients.verify_client_cert(leaf, intermediates, now)?;
         self.pinned_holder(leaf)
     }
 
@@ -53,15 +53,16 @@ impl PinnedKeyVerifier {
     fn verify_server(
         &self,
         leaf: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<&KeyHolder, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
         let algorithms = crypto_provider().signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, rest, now, algorithms)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
         self.pinned_holder(leaf)
     }
 
+    /// The holder of the certificate's public key. Fails if that key is not pinned.
     fn pinned_holder(&self, leaf: &CertificateDer<'_>) -> Result<&KeyHolder, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
         self.pins.get(parsed.subject_public_key_info().as_ref()).ok_or(NOT_PINNED)
@@ -106,10 +107,10 @@ impl ClientCertVerifier for PinnedKeyVerifier {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_client(leaf, rest, now).map(|_| ClientCertVerified::assertion())
+        self.verify_client(leaf, intermediates, now).map(|_| ClientCertVerified::assertion())
     }
 
     verify_signature_methods!();
@@ -126,12 +127,12 @@ impl ServerCertVerifier for ExpectedServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let holder = self.verifier.verify_server(leaf, rest, now)?;
+        let holder = self.verifier.verify_server(leaf, intermediates, now)?;
         if self.wanted.accepts(holder) { Ok(ServerCertVerified::assertion()) } else { Err(NOT_PINNED) }
     }
 

@@ -55,7 +55,7 @@ impl Drop for TcpServer {
 
 /// The certificate holder that sent a request; `None` if it did not come over TLS.
 pub fn calling_key_holder<T>(request: &tonic::Request<T>) -> Option<&KeyHolder> {
-    request.extensions().get::<ConnectedClient<KeyHolder>>().map(|client| &client.place.guest)
+    request.extensions().get::<ConnectedClient<KeyHolder>>().map(|client| &client.connection_slot.client)
 }
 
 /// Serves `routes` over TCP to holders of pinned certificates, and reports each handshake's outcome to `report`. Must
@@ -71,38 +71,39 @@ pub fn serve(
 ) -> Result<TcpServer, ServeError> {
     let (accepted, incoming) = mpsc::channel(1);
     let running = RunningServer::start(services, routes, incoming, address.to_string(), KEEP_ALIVE);
-    let acceptor = Arc::new(Acceptor {
+    let acceptor = Arc::new(TlsListener {
         identity,
         accepted,
         phases: running.subscribe_to_phase(),
-        guests: Arc::default(),
+        client_limits: Arc::default(),
         report: Box::new(report),
         refusals: std::sync::Mutex::default(),
     });
 
-    let (binds, bound) = watch::channel(None);
+    let (bound_address_sender, bound) = watch::channel(None);
     tokio::spawn(async move {
         let stopped = wait_for_phase(acceptor.phases.clone(), ServerPhase::Draining);
         tokio::select! {
             () = stopped => {}
-            () = Arc::clone(&acceptor).listen(address, binds) => {}
+            () = Arc::clone(&acceptor).listen(address, bound_address_sender) => {}
         }
     });
     Ok(TcpServer { running, bound })
 }
 
-struct Acceptor {
+struct TlsListener {
     identity: TlsIdentity,
     accepted: mpsc::Sender<std::io::Result<ClosableStream<TlsStream<TcpStream>, ConnectedClient<KeyHolder>>>>,
     phases: watch::Receiver<ServerPhase>,
-    guests: Arc<ClientLimits<KeyHolder>>,
+    client_limits: Arc<ClientLimits<KeyHolder>>,
     report: Box<dyn Fn(HandshakeOutcome) + Send + Sync>,
     refusals: std::sync::Mutex<LogThrottle>,
 }
 
-impl Acceptor {
-    /// Binds `address`, sends the bound address to `binds`, and then starts a handshake for each new connection.
-    async fn listen(self: Arc<Self>, address: SocketAddr, binds: watch::Sender<Option<SocketAddr>>) {
+impl TlsListener {
+    /// Binds `address`, sends the bound address to `bound_address_sender`, and then starts a handshake for each new
+    /// connection.
+    async fn listen(self: Arc<Self>, address: SocketAddr, bound_address_sender: watch::Sender<Option<SocketAddr>>) {
         let mut failed = LogThrottle::default();
         let listener = loop {
             match TcpListener::bind(address).await {
@@ -121,7 +122,7 @@ impl Acceptor {
         };
 
         let address = listener.local_addr().unwrap_or(address);
-        binds.send_replace(Some(address));
+        bound_address_sender.send_replace(Some(address));
         tracing::info!(%address, "listening with mutual TLS");
 
         let mut handshakes = OpenHandshakes::default();
@@ -177,25 +178,28 @@ impl Acceptor {
 
     /// Authenticates a client, reserves a slot for it, and passes its connection to the gRPC server.
     async fn handshake(&self, tcp: TcpStream) -> Result<(), HandshakeOutcome> {
-        let loaded = self.identity.current_config().ok_or(HandshakeOutcome::Unable)?;
+        let tls_config = self.identity.current_config().ok_or(HandshakeOutcome::Unable)?;
         tcp.set_nodelay(true).map_err(|_| HandshakeOutcome::Broken)?;
-        let acceptor = TlsAcceptor::from(Arc::clone(&loaded.server));
+        let acceptor = TlsAcceptor::from(Arc::clone(&tls_config.server));
         let stream = acceptor.accept(tcp).await.map_err(|error| HandshakeOutcome::from_error(&error))?;
 
         let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let holder = loaded.verified_holder(&chain).ok_or(HandshakeOutcome::NotPinned)?;
-        let place = self.guests.admit(holder.clone()).ok_or(HandshakeOutcome::Crowded)?;
+        let holder = tls_config.verified_holder(&chain).ok_or(HandshakeOutcome::NotPinned)?;
+        let slot = self.client_limits.admit(holder.clone()).ok_or(HandshakeOutcome::Crowded)?;
 
         let revoked = self.identity.clone().wait_until_revoked(chain, holder);
-        let end = wait_for_phase(self.phases.clone(), ServerPhase::Cut);
-        let cut = async move {
+        let server_closing = wait_for_phase(self.phases.clone(), ServerPhase::Closing);
+        let close_signal = async move {
             tokio::select! {
                 () = revoked => {}
-                () = end => {}
+                () = server_closing => {}
             }
         };
-        let client = ConnectedClient { place: Arc::new(place), peer: None, refusals: None };
-        self.accepted.send(Ok(ClosableStream::new(stream, client, cut))).await.map_err(|_| HandshakeOutcome::Broken)
+        let client = ConnectedClient { connection_slot: Arc::new(slot), peer: None, refusals: None };
+        self.accepted
+            .send(Ok(ClosableStream::new(stream, client, close_signal)))
+            .await
+            .map_err(|_| HandshakeOutcome::Broken)
     }
 }
 
@@ -236,8 +240,8 @@ impl OpenHandshakes {
 
 /// Maps an address to its source network. All of loopback is one network, and so is each IPv6 /64, because one client
 /// can control all those addresses.
-fn source_network(from: IpAddr) -> IpAddr {
-    match from.to_canonical() {
+fn source_network(client_address: IpAddr) -> IpAddr {
+    match client_address.to_canonical() {
         loopback if loopback.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         address => address,

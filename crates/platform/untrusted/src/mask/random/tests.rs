@@ -1,6 +1,6 @@
 //! The lines and secrets in these tests are constructed.
 
-use crate::mask::{MASK, mask, mask_original};
+use crate::mask::{MASK, mask, mask_conservatively};
 
 const LOWER: &str = "abcdefghijklmnopqrstuvwxyz";
 const UPPER: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -157,9 +157,9 @@ the rejected file is in "/var/lib/zeta-otto/settings/rejected-1/9f8e7d-settings.
 #[test]
 fn an_original_loses_a_random_word_only_beside_the_mention_of_a_secret() {
     let link = with_ids("the plan is at https://docs.example.org/d/<mixed>, fixed in <hex40>", &mut Seeded(5));
-    assert_eq!(mask_original(&link), link);
+    assert_eq!(mask_conservatively(&link), link);
     for known in [format!("SK{}", "0a".repeat(16)), format!("abc8Q~{}", "Zq7x".repeat(8))] {
-        assert_eq!(mask_original(&format!("sent with {known}")), "sent with [masked]");
+        assert_eq!(mask_conservatively(&format!("sent with {known}")), "sent with [masked]");
     }
-    assert_eq!(mask_original(&with_ids("the token is <mixed>", &mut Seeded(5))), "the token is [masked]");
+    assert_eq!(mask_conservatively(&with_ids("the token is <mixed>", &mut Seeded(5))), "the token is [masked]");
 }

@@ -18,7 +18,7 @@ impl<C: StatementCodec> Agent<C> {
             observations: self.observations.clone(),
             episodes: self.episodes.clone(),
             votes: self.votes.clone(),
-            observing: self.observing.clone(),
+            pending_challenges: self.pending_challenges.clone(),
             peers: self.peers.clone(),
             last_receipt: self.last_receipt.clone(),
             ..*self
@@ -31,21 +31,21 @@ impl<C: StatementCodec> Agent<C> {
         let Self {
             config: _,
             warden_key: _,
-            link,
+            warden_link: link,
             session,
             seq,
             own_statements: _,
             observations,
             episodes,
             votes,
-            observing,
+            pending_challenges: observing,
             peers,
             health,
-            abstains,
-            receipt,
+            abstention_reason: abstains,
+            last_receipt_head: receipt,
             last_receipt: _,
             heartbeat_due,
-            pace,
+            idle_schedule: pace,
             stepped_at,
             step_due,
         } = self;
@@ -67,8 +67,17 @@ impl<C: StatementCodec> Agent<C> {
 impl Peer {
     /// Hashes the parts of this peer's state that affect the agent's future behaviour.
     fn hash_future(&self, into: &mut impl Hasher) {
-        let Self { window, heartbeat, heartbeat_at, pulse_at: _, quarantined, proof, forgiven, unlisted, to_relist } =
-            self;
+        let Self {
+            window,
+            heartbeat,
+            heartbeat_at,
+            pulse_at: _,
+            quarantined_session: quarantined,
+            equivocation_proof: proof,
+            forgiven_up_to: forgiven,
+            unlisted_heads: unlisted,
+            heads_to_relist: to_relist,
+        } = self;
         let report = heartbeat.as_ref().map(|heartbeat| (&heartbeat.header, &heartbeat.attestations, heartbeat.health));
         (report, heartbeat_at, quarantined, proof.is_some(), forgiven, unlisted, to_relist).hash(into);
         if let Some(window) = window {

@@ -16,7 +16,7 @@ use super::super::statement::{
     Envelope, EpisodeStatement, JournalHead, Receipt, ReceiptKind, SessionRequest, Verified,
 };
 use super::super::types::{Nonce, Timestamp};
-use super::observation::KnownBroken;
+use super::observation::BrokenMark;
 use super::peers::report_rejection;
 use super::{Agent, AgentEffect, AgentEvent, PublishedEpisode, WardenLinkState};
 
@@ -27,7 +27,7 @@ const MAX_EPISODES: usize = 256;
 impl<C: StatementCodec> Agent<C> {
     /// Asks the warden for a session, with a request that carries its `nonce` and is signed with the persona's key.
     pub(super) fn request_session(&mut self, nonce: Nonce, out: &mut Vec<AgentEffect>) {
-        self.link = WardenLinkState::SessionRequested;
+        self.warden_link = WardenLinkState::SessionRequested;
         let request = SessionRequest {
             cluster: self.config.roster.cluster().clone(),
             node: self.config.roster.node().clone(),
@@ -41,8 +41,8 @@ impl<C: StatementCodec> Agent<C> {
         out.push(AgentEffect::RequestSession(envelope));
     }
 
-    /// Accepts a session from the warden. After a warden restart the session key stays the same, and sequence numbers
-    /// continue.
+    /// Adopts a session from the warden if it is valid, is for this process and is newer than the current one, and
+    /// announces it to the peers. After a warden restart the session key stays the same, and sequence numbers continue.
     pub(super) fn accept_session(&mut self, now: Timestamp, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let session = match verify_session(envelope, &self.config.roster, &self.config.codec) {
             Ok(session) => session,
@@ -55,7 +55,7 @@ impl<C: StatementCodec> Agent<C> {
         if !is_own {
             return report_rejection(Rejection::WrongAuthor, None, out);
         }
-        if self.link == WardenLinkState::Down {
+        if self.warden_link == WardenLinkState::Down {
             return report_rejection(Rejection::StaleSession, None, out);
         }
 
@@ -70,21 +70,23 @@ impl<C: StatementCodec> Agent<C> {
         }
 
         self.session = Some(session);
-        self.link = WardenLinkState::Open;
+        self.warden_link = WardenLinkState::Open;
 
         // Forget earlier votes, so that they are cast again. They belong to the old session, and the warden may have
         // restarted and lost them.
         self.votes.clear();
-        self.observing.clear();
+        self.pending_challenges.clear();
         self.heartbeat_due = now;
         self.relist_heads();
 
         out.push(AgentEffect::Broadcast(envelope.clone()));
         out.extend(self.last_receipt.clone().map(AgentEffect::ReceiptToWarden));
-        out.extend(self.proofs().cloned().map(AgentEffect::ProofToWarden));
+        out.extend(self.equivocation_proofs().cloned().map(AgentEffect::ProofToWarden));
         out.push(AgentEffect::Event(AgentEvent::SessionOpened));
     }
 
+    /// Handles an episode, a receipt or a forwarded statement from the warden, and reports it if it is rejected. The
+    /// latest receipt is also saved to disk.
     pub(super) fn handle_warden_message(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let result = match envelope.domain {
             Domain::Episode => self.accept_episode(envelope, out),
@@ -153,7 +155,7 @@ impl<C: StatementCodec> Agent<C> {
         if receipt.cluster != *self.config.roster.cluster() || receipt.node != *self.config.roster.node() {
             return Err(Rejection::WrongNode);
         }
-        if self.last_receipt.is_some() && receipt.seq <= self.receipt.seq {
+        if self.last_receipt.is_some() && receipt.seq <= self.last_receipt_head.seq {
             return Ok(false);
         }
 
@@ -164,12 +166,15 @@ impl<C: StatementCodec> Agent<C> {
         // when it ends, because until then it may be aborted.
         if repair_ended || (receipt.kind == ReceiptKind::Intent && for_broken) {
             let repaired_at = repair_ended.then_some(receipt.at);
-            let mark = KnownBroken { incarnation: receipt.before, repaired_at, watched: true };
-            self.update_observation(&receipt.subject, |observation| observation.broken = for_broken.then_some(mark));
+            let mark = BrokenMark { incarnation: receipt.before, repaired_at, has_seen_every_tick: true };
+            self.update_observation(&receipt.subject, |observation| {
+                observation.broken_mark = for_broken.then_some(mark)
+            });
         }
 
         let encoded = self.config.codec.encode(&Record::Receipt(envelope.clone()));
-        self.receipt = JournalHead { seq: receipt.seq, hash: chain_hash(&receipt.previous, receipt.seq, &encoded) };
+        self.last_receipt_head =
+            JournalHead { seq: receipt.seq, hash: chain_hash(&receipt.previous, receipt.seq, &encoded) };
         self.last_receipt = Some(envelope.clone());
         Ok(true)
     }

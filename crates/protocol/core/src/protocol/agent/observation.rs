@@ -2,8 +2,9 @@
 //!
 //! The first matching rule wins:
 //! 1. The unit's state cannot be read: UNKNOWN.
-//! 2. systemd's state ([`classify_with_stop_intent`]): a crash is DOWN CRASH; an operator stop or a transition is UNKNOWN.
-//! 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none yet, is
+//! 2. systemd's state ([`classify_with_stop_intent`]): a crash is DOWN CRASH; an operator stop or a transition is
+//! UNKNOWN. 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none
+//! yet, is
 //!    UNKNOWN.
 //! 4. A wrapper's ticks: ENVIRONMENT is reported without a vote; [`Timing::broken_ticks`] failures in a row are DOWN
 //!    BROKEN. A CLI that cannot be started is ENVIRONMENT if the persona has never worked: it is not installed yet.
@@ -35,19 +36,19 @@ pub(super) struct TickReading {
     pub(super) at: Timestamp,
 }
 
-/// Marks a persona whose failing ticks have led to a vote or a repair. If `watched` is true, one more failed tick is
-/// enough for a DOWN verdict.
+/// Marks a persona whose failing ticks have led to a vote or a repair. If `has_seen_every_tick` is true, one more
+/// failed tick is enough for a DOWN verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct KnownBroken {
+pub(super) struct BrokenMark {
     pub(super) incarnation: Incarnation,
     /// When the repair ended. Ticks from before this time do not show whether the repair worked.
     pub(super) repaired_at: Option<Timestamp>,
     /// Whether this agent has seen every tick since the persona was marked as broken. False if the agent restarted and
     /// restored the mark from a saved receipt, because the persona may have recovered meanwhile.
-    pub(super) watched: bool,
+    pub(super) has_seen_every_tick: bool,
 }
 
-impl KnownBroken {
+impl BrokenMark {
     /// Whether a tick that began at `began_at`, in the run `incarnation`, began before the repair of that run ended.
     fn tick_predates_repair(&self, incarnation: Incarnation, began_at: Timestamp) -> bool {
         self.incarnation == incarnation && self.repaired_at.is_some_and(|repaired_at| began_at <= repaired_at)
@@ -60,19 +61,19 @@ pub(super) struct Observation {
     subject: SubjectName,
     exit_zero: ExitZero,
     boot: BootId,
-    unit: Option<UnitState>,
+    unit_state: Option<UnitState>,
     /// Detects hangs. `None` for subjects without pings or heartbeats, and for this agent itself.
-    detector: Option<HangDetector>,
+    hang_detector: Option<HangDetector>,
     /// The last reply did not come from the unit's main process.
-    wrong_peer: bool,
+    is_reply_from_wrong_process: bool,
     /// The subject is an agent that was caught equivocating, so its heartbeats are not trusted.
-    pub(super) distrusted: bool,
+    pub(super) is_distrusted: bool,
     has_ticks: bool,
     /// Whether the persona is known never to have had a good tick.
     pub(super) has_never_worked: bool,
-    reading: Option<TickReading>,
+    tick_reading: Option<TickReading>,
     /// The latest health sample, if this subject is k3s. k3s is judged by samples instead of pings and ticks.
-    service: Option<LatestSample>,
+    k3s_sample: Option<LatestSample>,
     /// The latest probe result. Set only for an ordinary systemd service that has a probe configured.
     pub(super) probe: Option<LatestProbe>,
     /// Detects that systemd keeps restarting the unit. Set only for k3s and ordinary services; `None` for wrappers and
@@ -81,7 +82,7 @@ pub(super) struct Observation {
     /// The nonce of the last challenge that this agent followed with a fresh observation. A challenge is the warden's
     /// request to check a fault again.
     answered_challenge: Option<Nonce>,
-    pub(super) broken: Option<KnownBroken>,
+    pub(super) broken_mark: Option<BrokenMark>,
     /// Digest of the facts behind the verdict: the unit's state, the ticks, and the latest sample or probe. Recomputed
     /// only when they change.
     facts_digest: Digest,
@@ -89,17 +90,18 @@ pub(super) struct Observation {
 }
 
 impl Observation {
+    /// Starts with an UNKNOWN verdict. Hangs are detected by pings for a wrapper, and by heartbeats for another agent.
     pub(super) fn new(
         subject: &SubjectName,
         policy: &SubjectPolicy,
-        me: &PersonaId,
+        own_persona: &PersonaId,
         boot: BootId,
         timing: &Timing,
     ) -> Self {
         let patience = timing.hang.patience;
         let detector = match &policy.kind {
             SubjectKind::Wrapper(_) => Some(HangDetector::of_pings(timing.ping, patience)),
-            SubjectKind::Agent(persona) if persona != me => {
+            SubjectKind::Agent(persona) if persona != own_persona => {
                 Some(HangDetector::of_heartbeats(timing.heartbeat, patience))
             }
             SubjectKind::Agent(_) | SubjectKind::K3s | SubjectKind::Unit => None,
@@ -108,18 +110,18 @@ impl Observation {
             subject: subject.clone(),
             exit_zero: policy.exit_zero,
             boot,
-            unit: None,
-            detector,
-            wrong_peer: false,
-            distrusted: false,
+            unit_state: None,
+            hang_detector: detector,
+            is_reply_from_wrong_process: false,
+            is_distrusted: false,
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
             has_never_worked: false,
-            reading: None,
-            service: (policy.kind == SubjectKind::K3s).then(LatestSample::default),
+            tick_reading: None,
+            k3s_sample: (policy.kind == SubjectKind::K3s).then(LatestSample::default),
             probe: None,
             crash_loop: policy.kind.persona().is_none().then(CrashLoopDetector::default),
             answered_challenge: None,
-            broken: None,
+            broken_mark: None,
             facts_digest: Digest::default(),
             attestation: Attestation {
                 subject: subject.clone(),
@@ -140,7 +142,7 @@ impl Observation {
     }
 
     pub(super) fn ticks(&self) -> Option<&TickState> {
-        self.reading.as_ref().map(|reading| &reading.ticks)
+        self.tick_reading.as_ref().map(|reading| &reading.ticks)
     }
 
     /// The nonce of the warden's last challenge for which this agent took a fresh observation.
@@ -150,7 +152,7 @@ impl Observation {
 
     /// Whether a tick was running at the last reading. A repair for BROKEN must not interrupt a running tick.
     pub(super) fn is_ticking(&self) -> bool {
-        self.reading.as_ref().is_some_and(|reading| reading.ticks.running_since.is_some())
+        self.tick_reading.as_ref().is_some_and(|reading| reading.ticks.running_since.is_some())
     }
 
     /// Records the unit's state, which is `None` if it cannot be read, and detects the start of a new run.
@@ -162,49 +164,50 @@ impl Observation {
 
             let is_known_run =
                 self.attestation.incarnation == state.incarnation && self.attestation.observed_at > Timestamp::ZERO;
-            let was_running = self.unit.is_some_and(|unit| unit.is_running());
+            let was_running = self.unit_state.is_some_and(|unit| unit.is_running());
             if !is_known_run || (state.is_running() && !was_running) {
                 self.begin_run(now, &state, timing);
             }
         }
-        self.unit = state;
+        self.unit_state = state;
         self.update_facts_digest();
     }
 
     /// Discards what was observed of the unit's previous run, and gives the new run its start-up grace period.
     fn begin_run(&mut self, now: Timestamp, state: &UnitState, timing: &Timing) {
-        self.wrong_peer = false;
-        self.reading = None;
-        if let Some(service) = &mut self.service {
+        self.is_reply_from_wrong_process = false;
+        self.tick_reading = None;
+        if let Some(service) = &mut self.k3s_sample {
             service.clear();
         }
         self.answered_challenge = None;
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.restart(now, state.active_since.unwrap_or(now) + timing.start_grace);
         }
     }
 
     pub(super) fn record_ping_sent(&mut self, now: Timestamp) {
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.asked(now);
         }
     }
 
     /// Records a ping reply if it came from the unit's main process. Returns false for a reply from any other process.
     pub(super) fn record_ping_reply(&mut self, now: Timestamp, pid: u32, round_trip: Duration) -> bool {
-        let is_main_process = self.check_sender(now, pid);
-        if is_main_process && let Some(detector) = &mut self.detector {
+        let is_main_process = self.check_sender_is_main_process(now, pid);
+        if is_main_process && let Some(detector) = &mut self.hang_detector {
             detector.heard(now, Some(round_trip));
         }
         is_main_process
     }
 
-    /// Returns whether `pid`, the sender of a reply, is the unit's main process. Also updates `wrong_peer`.
-    fn check_sender(&mut self, now: Timestamp, pid: u32) -> bool {
-        let main_pid = self.unit.and_then(|unit| unit.main_pid);
+    /// Returns whether `pid`, the sender of a reply, is the unit's main process, and records it if it is known not to
+    /// be.
+    fn check_sender_is_main_process(&mut self, now: Timestamp, pid: u32) -> bool {
+        let main_pid = self.unit_state.and_then(|unit| unit.main_pid);
         let is_main_process = main_pid == Some(pid);
-        self.wrong_peer = !is_main_process && main_pid.is_some();
-        if self.wrong_peer {
+        self.is_reply_from_wrong_process = !is_main_process && main_pid.is_some();
+        if self.is_reply_from_wrong_process {
             // Restart the hang timeout, because a reply from another process says nothing about the main process.
             // Either the reply is left over from before a restart, or another process holds the socket and pings cannot
             // reach the main process.
@@ -215,17 +218,19 @@ impl Observation {
 
     /// Records a heartbeat received directly from the observed agent.
     pub(super) fn record_heartbeat(&mut self, now: Timestamp) {
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.heard(now, None);
         }
     }
 
+    /// Whether the subject's current run has answered a ping or sent a heartbeat.
     pub(super) fn has_responded(&self) -> bool {
-        self.detector.as_ref().is_some_and(|detector| detector.has_responded())
+        self.hang_detector.as_ref().is_some_and(|detector| detector.has_responded())
     }
 
+    /// Counts the pulse (unsigned liveness timestamp) that the subject wrote at `at` as a sign of life.
     pub(super) fn record_pulse(&mut self, at: Timestamp) {
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.record_pulse(at);
         }
     }
@@ -239,7 +244,7 @@ impl Observation {
         ticks: TickState,
         challenge: Option<Nonce>,
     ) -> bool {
-        let is_main_process = self.check_sender(now, pid);
+        let is_main_process = self.check_sender_is_main_process(now, pid);
         if is_main_process && self.has_ticks {
             let before = self.ticks();
             let changed = before != Some(&ticks);
@@ -247,11 +252,11 @@ impl Observation {
             // Forget the earlier BROKEN fault once a tick succeeds or fails with ENVIRONMENT. This mirrors the wrapper,
             // which then resets its count of consecutive BROKEN ticks.
             if tick_ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
-                self.broken = None;
+                self.broken_mark = None;
             }
 
             self.has_never_worked &= ticks.last_good_at.is_none();
-            self.reading = Some(TickReading { ticks, at: now });
+            self.tick_reading = Some(TickReading { ticks, at: now });
             self.answered_challenge = challenge.or(self.answered_challenge);
             if changed {
                 self.update_facts_digest();
@@ -269,28 +274,28 @@ impl Observation {
             return self.update_facts_digest();
         }
 
-        let Some(service) = &mut self.service else { return };
-        if self.unit.is_none_or(|unit| unit.incarnation != reading.run) {
+        let Some(service) = &mut self.k3s_sample else { return };
+        if self.unit_state.is_none_or(|unit| unit.incarnation != reading.run) {
             return;
         }
         self.answered_challenge = challenge.or(self.answered_challenge);
-        let before = service.digest();
+        let before = service.reading_digest();
         service.record(now, reading);
-        if service.digest() != before {
+        if service.reading_digest() != before {
             self.update_facts_digest();
         }
     }
 
     /// Forgets the responses that the subject has missed so far, because the node was suspended or this agent stalled.
     pub(super) fn start_grace_period(&mut self, now: Timestamp, grace: Duration) {
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.excuse(now, now + grace);
         }
     }
 
     /// Subtracts this agent's own `delay` from the time that the subject has been silent.
     pub(super) fn discount_own_delay(&mut self, now: Timestamp, delay: Duration) {
-        if let Some(detector) = &mut self.detector {
+        if let Some(detector) = &mut self.hang_detector {
             detector.forgive(now, delay);
         }
     }
@@ -299,18 +304,19 @@ impl Observation {
     /// response pending.
     pub(super) fn hang_deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
         let is_hung = self.attestation.class == Some(FaultClass::Hang);
-        if is_hung || !self.unit.is_some_and(|unit| unit.is_running()) {
+        if is_hung || !self.unit_state.is_some_and(|unit| unit.is_running()) {
             return None;
         }
-        self.detector.as_ref().and_then(|detector| detector.deadline(health))
+        self.hang_detector.as_ref().and_then(|detector| detector.deadline(health))
     }
 
+    /// Recomputes the digest of the facts behind the verdict, which the next attestation carries.
     fn update_facts_digest(&mut self) {
         let ticks = self.ticks();
-        let service_digest = self.service.as_ref().and_then(LatestSample::digest);
-        let probe_digest = self.probe.as_ref().and_then(LatestProbe::digest);
+        let service_digest = self.k3s_sample.as_ref().and_then(LatestSample::reading_digest);
+        let probe_digest = self.probe.as_ref().and_then(LatestProbe::reading_digest);
         let sample_digest = service_digest.or(probe_digest);
-        self.facts_digest = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit).as_bytes());
+        self.facts_digest = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit_state).as_bytes());
     }
 
     /// Recomputes this agent's verdict on the subject, stored in `attestation`. Returns whether it changed, ignoring
@@ -318,6 +324,7 @@ impl Observation {
     pub(super) fn update_verdict(&mut self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> bool {
         let mut next = self.compute_attestation(now, health, timing);
         let no_fault = matches!(next.class, None | Some(FaultClass::Unknown)) && !next.reason.calls_human();
+        // A crash loop shows only in the reason, and only if there is no fault to report.
         if no_fault && self.crash_loop.as_ref().is_some_and(|crash_loop| crash_loop.is_looping(now)) {
             next.reason = Reason::AutoRestart;
         }
@@ -331,7 +338,7 @@ impl Observation {
 
     /// The unit's current incarnation, or the last known one if the unit's state cannot be read.
     fn incarnation(&self) -> Incarnation {
-        self.unit.map_or(self.attestation.incarnation, |unit| unit.incarnation)
+        self.unit_state.map_or(self.attestation.incarnation, |unit| unit.incarnation)
     }
 
     /// Builds an attestation about this subject that is dated `now` and has soft evidence.
@@ -355,23 +362,24 @@ impl Observation {
         }
     }
 
-    /// Decides the verdict by the rules at the top of this module.
+    /// Decides the verdict from the first of these that settles it: the k3s sample, systemd's state, the probe, the
+    /// hang detector, and the ticks. The top of this module has the rules.
     fn compute_attestation(&self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> Attestation {
         let attest = |verdict, class, reason| self.soft_attestation(now, verdict, class, reason);
         let unknown = |reason| attest(Verdict::Unknown, Some(FaultClass::Unknown), reason);
 
-        let Some(unit) = self.unit.filter(|unit| unit.incarnation.boot == self.boot) else {
+        let Some(unit) = self.unit_state.filter(|unit| unit.incarnation.boot == self.boot) else {
             return unknown(Reason::CannotSee);
         };
         let hard = |attestation| Attestation { evidence: EvidenceStrength::Hard, ..attestation };
         let reading = classify_with_stop_intent(&unit, self.exit_zero, now);
-        if let Some(service) = &self.service
+        if let Some(service) = &self.k3s_sample
             && !matches!(reading, UnitReading::Operator(_))
         {
             let Assessment { verdict, class, evidence, reason, observed_at } =
                 service.assess(now, &unit, reading, health, timing);
             // The sample's digest is signed as it is, so that the warden can see which agents found the same cause.
-            let observation = service.digest().unwrap_or(self.facts_digest);
+            let observation = service.reading_digest().unwrap_or(self.facts_digest);
             return Attestation { evidence, observed_at, observation, ..attest(verdict, class, reason) };
         }
 
@@ -388,18 +396,18 @@ impl Observation {
         }
 
         let up = || attest(Verdict::Up, None, Reason::Running);
-        let Some(detector) = &self.detector else {
+        let Some(detector) = &self.hang_detector else {
             return hard(up());
         };
         if health.is_unwell() {
             return unknown(Reason::SelfUnwell);
         }
-        if self.distrusted {
+        if self.is_distrusted {
             return unknown(Reason::CannotSee);
         }
         match detector.liveness(now, health) {
             Liveness::Silent => return attest(Verdict::Down, Some(FaultClass::Hang), Reason::PingSilent),
-            _ if self.wrong_peer => return unknown(Reason::WrongPeer),
+            _ if self.is_reply_from_wrong_process => return unknown(Reason::WrongPeer),
             Liveness::Unheard => return unknown(Reason::Grace),
             Liveness::Answering => {}
         }
@@ -417,9 +425,9 @@ impl Observation {
         let attest = |verdict, class, reason| self.soft_attestation(now, verdict, class, reason);
         let unknown = |reason| attest(Verdict::Unknown, Some(FaultClass::Unknown), reason);
 
-        let last = self.reading.as_ref().and_then(|reading| Some((reading, reading.ticks.last.as_ref()?)));
+        let last = self.tick_reading.as_ref().and_then(|reading| Some((reading, reading.ticks.last.as_ref()?)));
         let Some((reading, last)) = last else {
-            if self.broken.is_some() {
+            if self.broken_mark.is_some() {
                 return unknown(Reason::Grace);
             }
             let in_first_tick = self.ticks().is_none_or(|ticks| ticks.begun == 1 && ticks.running_since.is_some());
@@ -428,11 +436,11 @@ impl Observation {
         };
 
         let predates_repair =
-            self.broken.is_some_and(|mark| mark.tick_predates_repair(self.incarnation(), last.began_at));
+            self.broken_mark.is_some_and(|mark| mark.tick_predates_repair(self.incarnation(), last.began_at));
         // DOWN normally takes `broken_ticks` failed ticks in a row. After a vote or repair for BROKEN, one is enough.
         // This lasts until a tick ends with a result other than BROKEN.
-        let enough_failures =
-            self.broken.is_some_and(|mark| mark.watched) || reading.ticks.broken_in_a_row >= timing.broken_ticks.max(1);
+        let enough_failures = self.broken_mark.is_some_and(|mark| mark.has_seen_every_tick)
+            || reading.ticks.broken_in_a_row >= timing.broken_ticks.max(1);
         match last.fault {
             Some(FaultClass::Environment) => {
                 let mut blocked = Attestation {
@@ -440,7 +448,7 @@ impl Observation {
                     observed_at: reading.at,
                     ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
                 };
-                blocked.set_first_login(self.has_never_worked);
+                blocked.set_awaits_first_login(self.has_never_worked);
                 blocked
             }
             Some(FaultClass::Broken) if self.has_never_worked && last.reason == Reason::TickNotStarted => Attestation {

@@ -41,8 +41,8 @@ const ROUND_INTERVALS_PER_PEER: u32 = 4;
 pub(super) struct IdleSchedule {
     pulse_is_read: bool,
     busy_until: Timestamp,
-    warden_due: Timestamp,
-    peers_due: Timestamp,
+    warden_heartbeat_due: Timestamp,
+    peer_heartbeat_due: Timestamp,
 }
 
 /// The recipients of one heartbeat or vote.
@@ -53,19 +53,22 @@ pub(super) enum Recipients {
 }
 
 impl<C: StatementCodec> Agent<C> {
-    /// Records whether every connected peer reads this agent's pulse.
+    /// Records whether every connected peer reads this agent's pulse (liveness timestamp). When they start to, the
+    /// agent keeps its full heartbeat rate for a while before it becomes idle.
     pub(super) fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
-        if self.pace.pulse_is_read != is_read {
-            self.pace.pulse_is_read = is_read;
+        if self.idle_schedule.pulse_is_read != is_read {
+            self.idle_schedule.pulse_is_read = is_read;
             self.postpone_idling(now);
         }
     }
 
-    /// Whether the pulse that `peer` wrote at `at` counts as a sign of life. Only then may the caller tell the peer that
-    /// we read its pulse, which lets the peer send fewer heartbeats.
+    /// Whether the pulse that `peer` wrote at `at` counts as a sign of life. Only then may the caller tell the peer
+    /// that we read its pulse, which lets the peer send fewer heartbeats.
     pub fn accepts_pulse(&self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
         let max_heartbeat_age = self.idle_round() * 2;
-        let Some(known) = self.peers.get(peer).filter(|known| known.quarantined.is_none()) else { return false };
+        let Some(peer_state) = self.peers.get(peer).filter(|state| state.quarantined_session.is_none()) else {
+            return false;
+        };
 
         // A peer sends fewer heartbeats while its pulse is accepted. Keep `fresh_for` below the hang timeout, so that a
         // peer with a stale pulse can resume its full heartbeat rate before it counts as hung. Both limits grow while
@@ -73,7 +76,7 @@ impl<C: StatementCodec> Agent<C> {
         let fresh_for = self.config.policy.timing.heartbeat * 3 / 2 * self.health.multiplier();
         let is_fresh = at.age_at(now).is_some_and(|age| age <= fresh_for);
         let has_recent_heartbeat =
-            known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_heartbeat_age);
+            peer_state.heartbeat_at.is_some_and(|received_at| now.saturating_since(received_at) <= max_heartbeat_age);
         is_fresh
             && has_recent_heartbeat
             && self.observations.get(&SubjectName::agent(peer)).is_some_and(|observation| observation.has_responded())
@@ -82,9 +85,9 @@ impl<C: StatementCodec> Agent<C> {
     /// Records the pulse that `peer` wrote at `at`, if it counts as a sign of life.
     pub(super) fn record_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) {
         if self.accepts_pulse(now, peer, at)
-            && let Some(known) = self.peers.get_mut(peer)
+            && let Some(peer_state) = self.peers.get_mut(peer)
         {
-            known.pulse_at = Some(at);
+            peer_state.pulse_at = Some(at);
             self.update_observation(&SubjectName::agent(peer), |observation| observation.record_pulse(at));
         }
     }
@@ -107,7 +110,7 @@ impl<C: StatementCodec> Agent<C> {
     /// Whether the agent is idle and so sends fewer heartbeats. An idle agent also pings a wrapper only once per
     /// [`Self::idle_round`], as long as the wrapper keeps updating its pulse (liveness timestamp).
     pub fn is_idle(&self, now: Timestamp) -> bool {
-        self.pace.pulse_is_read && (now >= self.pace.busy_until || self.is_slow())
+        self.idle_schedule.pulse_is_read && (now >= self.idle_schedule.busy_until || self.is_slow())
     }
 
     /// Whether this agent's timers have fired late repeatedly. Such an agent sends fewer messages and uses longer
@@ -125,23 +128,24 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Keeps the full heartbeat rate for the next [`BUSY_INTERVALS`] intervals.
     pub(super) fn postpone_idling(&mut self, now: Timestamp) {
-        if self.pace.pulse_is_read {
-            self.pace.busy_until = now + self.config.policy.timing.heartbeat * BUSY_INTERVALS;
+        if self.idle_schedule.pulse_is_read {
+            self.idle_schedule.busy_until = now + self.config.policy.timing.heartbeat * BUSY_INTERVALS;
         }
     }
 
     /// Chooses the recipients of the heartbeat that is due now, and updates the idle schedule. `None` skips the
     /// heartbeat.
-    pub(super) fn choose_recipients(&mut self, now: Timestamp, verdict_changed: bool) -> Option<Recipients> {
-        if !self.pace.pulse_is_read {
+    pub(super) fn choose_heartbeat_recipients(&mut self, now: Timestamp, verdict_changed: bool) -> Option<Recipients> {
+        if !self.idle_schedule.pulse_is_read {
             return Some(Recipients::WardenAndPeers);
         }
 
+        // Statement digests reach the peers only in heartbeats, so none is skipped while older digests are waiting.
         let has_heads_to_list = self.peers.values().any(Peer::has_older_heads_to_list);
-        let recipients = if !self.is_idle(now) || has_heads_to_list || now >= self.pace.peers_due {
-            self.pace.peers_due = now.next_multiple_of(self.idle_round());
+        let recipients = if !self.is_idle(now) || has_heads_to_list || now >= self.idle_schedule.peer_heartbeat_due {
+            self.idle_schedule.peer_heartbeat_due = now.next_multiple_of(self.idle_round());
             Recipients::WardenAndPeers
-        } else if verdict_changed || now >= self.pace.warden_due {
+        } else if verdict_changed || now >= self.idle_schedule.warden_heartbeat_due {
             Recipients::Warden
         } else {
             return None;
@@ -149,14 +153,14 @@ impl<C: StatementCodec> Agent<C> {
 
         let is_overloaded = self.is_slow() && self.health.is_unwell();
         let intervals = if is_overloaded { OVERLOADED_WARDEN_INTERVALS } else { WARDEN_INTERVALS };
-        self.pace.warden_due = now.next_multiple_of(self.config.policy.timing.heartbeat * intervals);
+        self.idle_schedule.warden_heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat * intervals);
         Some(recipients)
     }
 }
 
 /// Whether the agent may stay idle after this input, because such inputs also arrive when nothing is wrong. The caller
 /// still ends the idle state if the input changes a verdict.
-pub(super) fn is_routine(input: &AgentInput) -> bool {
+pub(super) fn is_routine_input(input: &AgentInput) -> bool {
     match input {
         // Even a peer's vote does not end the idle state. Otherwise two agents that keep renewing their votes would
         // never let each other become idle.

@@ -37,23 +37,30 @@ pub(super) struct Peer {
     /// When the peer last showed that it is alive by updating its pulse, an unsigned timestamp in a file.
     pub(super) pulse_at: Option<Timestamp>,
     /// The peer's newest session at the time it was caught equivocating. `None` unless the peer is quarantined.
-    pub(super) quarantined: Option<SessionIncarnation>,
+    pub(super) quarantined_session: Option<SessionIncarnation>,
     /// The latest proof that the peer equivocated. It is kept after a newer session ends the quarantine, because the
     /// warden may have issued that session without having received the proof.
-    pub(super) proof: Option<EquivocationProof>,
+    pub(super) equivocation_proof: Option<EquivocationProof>,
     /// This peer's equivocations up to and including this session have been dealt with, so proofs of them are ignored.
     /// A proof about the key that the peer still uses is not ignored.
-    pub(super) forgiven: Option<SessionIncarnation>,
+    pub(super) forgiven_up_to: Option<SessionIncarnation>,
     /// The peer's statements that our heartbeats have yet to list, as (session key, sequence number). Heartbeats list
     /// the digests of received statements so that others can detect equivocation.
-    pub(super) unlisted: VecDeque<(PublicKey, u64)>,
+    pub(super) unlisted_heads: VecDeque<(PublicKey, u64)>,
     /// This peer's statements whose digests our heartbeats must repeat, because a newly connected agent or warden may
     /// have missed them. Comparing digests is how equivocation is detected.
-    pub(super) to_relist: VecDeque<(PublicKey, u64)>,
+    pub(super) heads_to_relist: VecDeque<(PublicKey, u64)>,
+}
+
+/// One of a [`Peer`]'s two queues of statements whose digests a heartbeat must list.
+#[derive(Clone, Copy)]
+enum HeadQueue {
+    Unlisted,
+    ToRelist,
 }
 
 impl<C: StatementCodec> Agent<C> {
-    /// Returns a stored statement and its author's session, for a peer that asked for a copy. The author may be this
+    /// Returns `(the author's session, the stored statement)`, for a peer that asked for a copy. The author may be this
     /// agent.
     pub fn stored_statement(
         &self,
@@ -84,11 +91,12 @@ impl<C: StatementCodec> Agent<C> {
 
         // Send the known equivocation proofs only to the peer that just connected. If each connection caused a
         // broadcast, a faulty peer could keep reconnecting until the other peers rate-limit this agent.
-        let quarantined = self.peers.values().filter(|peer| peer.quarantined.is_some());
-        let proofs = quarantined.filter_map(|peer| peer.proof.clone());
+        let quarantined = self.peers.values().filter(|peer| peer.quarantined_session.is_some());
+        let proofs = quarantined.filter_map(|peer| peer.equivocation_proof.clone());
         out.extend(proofs.map(|proof| AgentEffect::ProofToPeer(persona.clone(), proof)));
     }
 
+    /// Handles a session, heartbeat or vote that the peer `from` sent, and reports it if it is rejected.
     pub(super) fn handle_peer_message(
         &mut self,
         now: Timestamp,
@@ -129,8 +137,8 @@ impl<C: StatementCodec> Agent<C> {
         let incarnation = session.incarnation;
         let is_newer = match &mut peer.window {
             Some(window) => window.renew(session),
-            none => {
-                *none = Some(StatementWindow::new(session));
+            empty_slot => {
+                *empty_slot = Some(StatementWindow::new(session));
                 true
             }
         };
@@ -138,8 +146,8 @@ impl<C: StatementCodec> Agent<C> {
             return Err(Rejection::StaleSession);
         }
 
-        if let Some(last) = peer.quarantined.take_if(|last| incarnation > *last) {
-            peer.mark_equivocation_handled(last);
+        if let Some(quarantined) = peer.quarantined_session.take_if(|quarantined| incarnation > *quarantined) {
+            peer.mark_equivocation_handled(quarantined);
             self.set_distrusted(from, false);
         }
         Ok(())
@@ -155,7 +163,7 @@ impl<C: StatementCodec> Agent<C> {
         out: &mut Vec<AgentEffect>,
     ) -> Result<(), Rejection> {
         let Some(peer) = self.peers.get_mut(from) else { return Err(Rejection::UnknownPersona) };
-        if peer.quarantined.is_some() {
+        if peer.quarantined_session.is_some() {
             return Err(Rejection::Quarantined);
         }
 
@@ -165,7 +173,7 @@ impl<C: StatementCodec> Agent<C> {
         match window.observe(&statement) {
             WindowOutcome::Repeated | WindowOutcome::TooOld => return Ok(()),
             WindowOutcome::Conflict(proof) => {
-                self.handle_proof(&proof, Some(from), out);
+                self.handle_equivocation_proof(&proof, Some(from), out);
                 return Ok(());
             }
             WindowOutcome::Late => {
@@ -199,7 +207,9 @@ impl<C: StatementCodec> Agent<C> {
         // Fetch at most one statement per author, because a faulty peer could invent any number of such digests.
         let mut asked = BTreeSet::new();
         for head in heads.iter().take(Heartbeat::MAX_HEADS).filter(|head| head.persona != *from) {
-            let Some(peer) = self.peers.get(&head.persona).filter(|peer| peer.quarantined.is_none()) else { continue };
+            let Some(peer) = self.peers.get(&head.persona).filter(|peer| peer.quarantined_session.is_none()) else {
+                continue;
+            };
             let differs = peer.window.as_ref().is_some_and(|window| window.contradicts(head));
             if differs && asked.insert(&head.persona) {
                 let from = from.clone();
@@ -217,7 +227,7 @@ impl<C: StatementCodec> Agent<C> {
         out: &mut Vec<AgentEffect>,
     ) {
         match self.find_conflict(session, statement) {
-            Ok(Some(proof)) => self.handle_proof(&proof, None, out),
+            Ok(Some(proof)) => self.handle_equivocation_proof(&proof, None, out),
             Ok(None) => {}
             Err(reason) => report_rejection(reason, None, out),
         }
@@ -245,6 +255,7 @@ impl<C: StatementCodec> Agent<C> {
     ) -> Result<(), Rejection> {
         let mut proof = None;
         let mut result = Ok(());
+        // Several peers may claim the signing key. Use the first one whose session the statement fits.
         for window in self.windows_with_key(&statement.key) {
             match window.open_of_any_session(statement, &self.config.codec) {
                 Ok(statement) => {
@@ -256,7 +267,7 @@ impl<C: StatementCodec> Agent<C> {
             }
         }
         if let Some(proof) = proof {
-            self.handle_proof(&proof, None, out);
+            self.handle_equivocation_proof(&proof, None, out);
         }
         result
     }
@@ -270,7 +281,7 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Verifies an equivocation proof. A valid, new proof is sent to the warden and the peers, and the equivocating
     /// agent is quarantined.
-    pub(super) fn handle_proof(
+    pub(super) fn handle_equivocation_proof(
         &mut self,
         proof: &EquivocationProof,
         from: Option<&PersonaId>,
@@ -281,18 +292,18 @@ impl<C: StatementCodec> Agent<C> {
             Err(error) => return report_rejection(error.rejection(), from, out),
         };
         let Some(peer) = self.peers.get_mut(&proven.persona) else { return };
-        let newest = peer.window.as_ref().map(StatementWindow::session);
+        let newest_session = peer.window.as_ref().map(StatementWindow::session);
 
         // Find out whether the proof is about the peer's current process. Compare keys, not session numbers: one key
         // can have several sessions, and a faulty agent can choose which of them appears in the proof.
-        let same_run = newest.is_some_and(|session| session.session_key == proven.session_key);
-        let newest = newest.map(|session| session.incarnation);
-        let already_handled = !same_run && peer.forgiven.is_some_and(|last| proven.incarnation <= last);
-        if peer.quarantined.is_some() || already_handled {
+        let same_run = newest_session.is_some_and(|session| session.session_key == proven.session_key);
+        let newest = newest_session.map(|session| session.incarnation);
+        let already_handled = !same_run && peer.forgiven_up_to.is_some_and(|last| proven.incarnation <= last);
+        if peer.quarantined_session.is_some() || already_handled {
             return;
         }
 
-        peer.proof = Some(proof.clone());
+        peer.equivocation_proof = Some(proof.clone());
         out.push(AgentEffect::ProofToWarden(proof.clone()));
         out.push(AgentEffect::BroadcastProof(proof.clone()));
 
@@ -302,7 +313,7 @@ impl<C: StatementCodec> Agent<C> {
             return peer.mark_equivocation_handled(proven.incarnation);
         }
 
-        peer.quarantined = newest.max(Some(proven.incarnation));
+        peer.quarantined_session = newest.max(Some(proven.incarnation));
         self.set_distrusted(&proven.persona, true);
         out.push(AgentEffect::Event(AgentEvent::Equivocated {
             persona: proven.persona,
@@ -313,13 +324,13 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Sets whether the verdict on `persona`'s agent ignores that agent's heartbeats.
     fn set_distrusted(&mut self, persona: &PersonaId, distrusted: bool) {
-        self.update_observation(&SubjectName::agent(persona), |observation| observation.distrusted = distrusted);
+        self.update_observation(&SubjectName::agent(persona), |observation| observation.is_distrusted = distrusted);
     }
 
     /// The equivocation proofs to send to the warden whenever a new session opens. The warden may have restarted since
     /// they were first sent.
-    pub(super) fn proofs(&self) -> impl Iterator<Item = &EquivocationProof> {
-        self.peers.values().filter_map(|peer| peer.proof.as_ref())
+    pub(super) fn equivocation_proofs(&self) -> impl Iterator<Item = &EquivocationProof> {
+        self.peers.values().filter_map(|peer| peer.equivocation_proof.as_ref())
     }
 
     /// Queues the digests of all stored peer statements to be sent in heartbeats again. Called when a peer or the
@@ -334,21 +345,21 @@ impl<C: StatementCodec> Agent<C> {
     ///
     /// Peers take turns, oldest statement first, so that a peer that floods us cannot keep any statement from being
     /// listed.
-    pub(super) fn take_heads(&mut self) -> Vec<Head> {
+    pub(super) fn take_heads_for_heartbeat(&mut self) -> Vec<Head> {
         let mut heads: Vec<Head> = Vec::new();
         for peer in self.peers.values_mut() {
             let Some(head) = peer.newest_head() else { continue };
-            peer.unlisted.retain(|place| *place != (head.session_key, head.seq));
+            peer.unlisted_heads.retain(|place| *place != (head.session_key, head.seq));
             heads.push(head);
         }
         heads.truncate(Heartbeat::MAX_HEADS);
 
-        for to_relist in [false, true] {
+        for queue in [HeadQueue::Unlisted, HeadQueue::ToRelist] {
             loop {
                 let listed = heads.len();
                 for peer in self.peers.values_mut() {
                     if heads.len() < Heartbeat::MAX_HEADS {
-                        heads.extend(peer.pop_head(to_relist));
+                        heads.extend(peer.pop_head(queue));
                     }
                 }
                 if heads.len() == listed {
@@ -362,25 +373,26 @@ impl<C: StatementCodec> Agent<C> {
 
 impl Peer {
     /// When the peer last showed that it is alive, by a heartbeat or by updating its pulse (liveness timestamp).
-    pub(super) fn alive_at(&self) -> Option<Timestamp> {
+    pub(super) fn last_alive_at(&self) -> Option<Timestamp> {
         self.heartbeat_at.max(self.pulse_at)
     }
 
+    /// The sequence number and digest of the newest statement received from this peer.
     pub(super) fn newest_head(&self) -> Option<Head> {
         self.window.as_ref()?.head()
     }
 
     /// Whether any of this peer's statements, other than its newest, is still waiting to be listed in a heartbeat.
     pub(super) fn has_older_heads_to_list(&self) -> bool {
-        let newest = self.window.as_ref().and_then(StatementWindow::newest_place);
-        !self.to_relist.is_empty() || self.unlisted.iter().any(|place| Some(*place) != newest)
+        let newest = self.window.as_ref().and_then(StatementWindow::newest_key_and_seq);
+        !self.heads_to_relist.is_empty() || self.unlisted_heads.iter().any(|place| Some(*place) != newest)
     }
 
     /// Records that this peer's equivocation has been dealt with, for sessions up to `last`. Also drops the conflicting
     /// statements, so that the same equivocation is not detected again.
     fn mark_equivocation_handled(&mut self, last: SessionIncarnation) {
-        self.forgiven = Some(last);
-        if let (Some(window), Some(proof)) = (&mut self.window, &self.proof) {
+        self.forgiven_up_to = Some(last);
+        if let (Some(window), Some(proof)) = (&mut self.window, &self.equivocation_proof) {
             window.forget(&proof.first.key);
         }
     }
@@ -388,9 +400,9 @@ impl Peer {
     /// Queues the statement at `place` (session key and sequence number) to be listed in a heartbeat. A full queue
     /// drops its oldest entry.
     fn queue_head(&mut self, place: (PublicKey, u64)) {
-        self.unlisted.push_back(place);
-        if self.unlisted.len() > StatementWindow::CAPACITY {
-            self.unlisted.pop_front();
+        self.unlisted_heads.push_back(place);
+        if self.unlisted_heads.len() > StatementWindow::CAPACITY {
+            self.unlisted_heads.pop_front();
         }
     }
 
@@ -398,16 +410,18 @@ impl Peer {
     /// their position, so that constant reconnects cannot delay them for ever.
     fn relist_heads(&mut self) {
         let Some(window) = &self.window else { return };
-        self.to_relist.retain(|(session_key, seq)| window.contains(session_key, *seq));
-        let waiting: BTreeSet<_> = self.unlisted.iter().chain(&self.to_relist).copied().collect();
-        self.to_relist.extend(window.places().filter(|place| !waiting.contains(place)));
+        self.heads_to_relist.retain(|(session_key, seq)| window.contains(session_key, *seq));
+        let waiting: BTreeSet<_> = self.unlisted_heads.iter().chain(&self.heads_to_relist).copied().collect();
+        self.heads_to_relist.extend(window.places().filter(|place| !waiting.contains(place)));
     }
 
-    /// Pops the next statement digest to list in a heartbeat. It comes from `self.to_relist` if the argument is true,
-    /// and otherwise from `self.unlisted`. Skips statements that are no longer stored.
-    fn pop_head(&mut self, to_relist: bool) -> Option<Head> {
+    /// Pops the next statement digest to list in a heartbeat from `queue`. Skips statements that are no longer stored.
+    fn pop_head(&mut self, queue: HeadQueue) -> Option<Head> {
         let window = self.window.as_ref()?;
-        let waiting = if to_relist { &mut self.to_relist } else { &mut self.unlisted };
+        let waiting = match queue {
+            HeadQueue::Unlisted => &mut self.unlisted_heads,
+            HeadQueue::ToRelist => &mut self.heads_to_relist,
+        };
         std::iter::from_fn(|| waiting.pop_front()).find_map(|(session_key, seq)| window.head_at(&session_key, seq))
     }
 }

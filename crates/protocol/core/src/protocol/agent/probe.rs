@@ -31,18 +31,19 @@ impl LatestProbe {
         self.latest = Some((now, reading));
     }
 
-    pub(super) fn digest(&self) -> Option<Digest> {
+    pub(super) fn reading_digest(&self) -> Option<Digest> {
         self.latest.as_ref().map(|(_, reading)| reading.digest)
     }
 
-    /// Decides the verdict on the unit's current `run` from the latest probe result.
+    /// Decides the verdict on the unit's current `run` from the latest probe result. It is UNKNOWN if that run has no
+    /// fresh result, or if the result is DOWN but this agent is too overloaded to trust it.
     pub(super) fn assess(&self, now: Timestamp, run: Incarnation, health: &SelfHealth) -> Assessment {
         let unknown = |reason| Assessment::unknown(EvidenceStrength::Soft, reason, now);
         match self.latest.as_ref().filter(|(_, reading)| reading.run == run) {
             None => unknown(Reason::Grace),
-            Some((at, _)) if now.saturating_since(*at) > self.max_age => unknown(Reason::CannotSee),
+            Some((received_at, _)) if now.saturating_since(*received_at) > self.max_age => unknown(Reason::CannotSee),
             Some((_, reading)) if reading.verdict == Verdict::Down && health.is_unwell() => unknown(Reason::SelfUnwell),
-            Some((at, reading)) => Assessment::from_reading(reading, *at),
+            Some((received_at, reading)) => Assessment::from_reading(reading, *received_at),
         }
     }
 }

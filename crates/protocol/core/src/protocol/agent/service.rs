@@ -74,17 +74,17 @@ impl LatestSample {
         self.latest = Some(ReceivedSample { reading, at: now });
     }
 
-    pub(super) fn digest(&self) -> Option<Digest> {
+    pub(super) fn reading_digest(&self) -> Option<Digest> {
         self.latest.as_ref().map(|latest| latest.reading.digest)
     }
 
-    /// Decides the verdict on this service. `reading` classifies the unit's systemd state; the caller must not pass
-    /// `UnitReading::Operator`.
+    /// Decides the verdict on k3s by combining the latest fresh sample with `unit_reading`, which classifies the unit's
+    /// systemd state. The caller must not pass `UnitReading::Operator`.
     pub(super) fn assess(
         &self,
         now: Timestamp,
         unit: &UnitState,
-        reading: UnitReading,
+        unit_reading: UnitReading,
         health: &SelfHealth,
         timing: &Timing,
     ) -> Assessment {
@@ -93,11 +93,13 @@ impl LatestSample {
         let is_fresh = |sample: &ReceivedSample| sample.at.age_at(now).is_some_and(|age| age <= ttl);
         let latest = self.latest.as_ref().filter(|sample| is_fresh(sample));
 
+        // If systemd's state is inconclusive, so is the verdict. The sample decides nevertheless while k3s starts, or
+        // if it shows that k3s exited for a cause that a restart cannot fix.
         let is_starting = unit.activity == Activity::Activating;
-        let is_explained_exit = reading == UnitReading::Unknown(Reason::AutoRestart)
+        let is_explained_exit = unit_reading == UnitReading::Unknown(Reason::AutoRestart)
             && latest.is_some_and(|latest| latest.needs_operator());
         let sample_decides = is_explained_exit || (is_starting && latest.is_some());
-        if let UnitReading::Unknown(reason) = reading
+        if let UnitReading::Unknown(reason) = unit_reading
             && !sample_decides
         {
             return unknown(EvidenceStrength::Hard, reason);
@@ -108,7 +110,7 @@ impl LatestSample {
         };
         let as_sampled = Assessment::from_reading(sample, *at);
 
-        match (reading, sample.class) {
+        match (unit_reading, sample.class) {
             (UnitReading::Crashed(_), Some(FaultClass::Crash)) => {
                 Assessment { evidence: EvidenceStrength::Hard, observed_at: now, ..as_sampled }
             }

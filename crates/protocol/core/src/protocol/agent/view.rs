@@ -9,8 +9,8 @@ impl<C: StatementCodec> Agent<C> {
     /// Returns this agent's overload score (0 is healthy), and when each persona's agent was last seen alive. Cheaper
     /// than [`Self::view`], which copies everything.
     pub fn health_and_last_seen(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
-        let own = self.link_is_open().then_some((&self.config.persona, self.stepped_at));
-        let peers = self.peers.iter().filter_map(|(persona, peer)| Some((persona, peer.alive_at()?)));
+        let own = self.is_warden_link_open().then_some((&self.config.persona, self.stepped_at));
+        let peers = self.peers.iter().filter_map(|(persona, peer)| Some((persona, peer.last_alive_at()?)));
         (self.health.score(), own.into_iter().chain(peers))
     }
 
@@ -21,29 +21,29 @@ impl<C: StatementCodec> Agent<C> {
             AgentPeer {
                 persona: persona.clone(),
                 session: peer.window.as_ref().map(|window| window.session().incarnation),
-                heartbeat_at: peer.alive_at(),
+                heartbeat_at: peer.last_alive_at(),
                 attestations: heartbeat.map(|heartbeat| heartbeat.attestations.clone()).unwrap_or_default(),
                 health: heartbeat.map_or(0, |heartbeat| heartbeat.health),
-                guilty: peer.quarantined.is_some(),
+                guilty: peer.quarantined_session.is_some(),
                 policy_matches: heartbeat.map(|heartbeat| {
                     heartbeat.header.policy == self.config.policy.digest
                         && heartbeat.header.roster == self.config.roster.digest()
                 }),
             }
         });
-        let open_session = if self.link_is_open() { self.session.as_ref() } else { None };
+        let open_session = if self.is_warden_link_open() { self.session.as_ref() } else { None };
 
         AgentView {
             session: open_session.map(|session| session.incarnation),
             health: self.health.score(),
-            abstains: self.abstains,
+            abstains: self.abstention_reason,
             attestations: self.observations.values().map(|observation| observation.attestation().clone()).collect(),
             ticks: self
                 .observations
                 .iter()
                 .filter_map(|(subject, observation)| Some((subject.clone(), observation.ticks()?.clone())))
                 .collect(),
-            receipt: self.receipt,
+            receipt: self.last_receipt_head,
             episodes: self.episodes.values().map(|published| (*published.statement).clone()).collect(),
             peers: peers.collect(),
         }
@@ -51,6 +51,6 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Why the agent cannot vote, if it cannot. Same as [`AgentView::abstains`], without building a view.
     pub fn abstention_reason(&self) -> Option<&'static str> {
-        self.abstains
+        self.abstention_reason
     }
 }

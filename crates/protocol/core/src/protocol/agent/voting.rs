@@ -16,7 +16,7 @@ use super::super::codec::StatementCodec;
 use super::super::evidence::FaultClass;
 use super::super::statement::{EpisodeStatement, StateName, Vote, VoteChoice};
 use super::super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
-use super::observation::{KnownBroken, Observation};
+use super::observation::{BrokenMark, Observation};
 use super::pace::Recipients;
 use super::{Agent, AgentEffect, AgentEvent};
 
@@ -49,7 +49,7 @@ enum VoteDecision {
     /// Cast the vote, or renew it before it expires.
     Approve(VoteContent),
     /// Observe the subject again before voting, to answer the warden's challenge with this nonce.
-    Observe(Nonce),
+    ObserveAgain(Nonce),
     /// Send nothing. An earlier vote stays valid until its `vote_ttl` ends.
     Abstain,
 }
@@ -70,12 +70,16 @@ fn decide_vote(observation: &Observation, episode: &EpisodeStatement, vote: Opti
     let already_answered = vote
         .filter(|vote| (vote.content.episode, vote.content.nonce) == (episode.id, episode.nonce))
         .and_then(|vote| vote.content.challenge);
-    let challenge = match episode.challenge {
-        // Only a BROKEN vote answers a challenge.
-        _ if class != FaultClass::Broken => None,
-        Some(challenge) if observation.answered_challenge() == Some(challenge) => Some(challenge),
-        Some(challenge) if episode.state == StateName::Challenged => return VoteDecision::Observe(challenge),
-        _ => already_answered,
+    // A challenge is the warden's request to check the fault again. Only a BROKEN vote answers one, and only after a
+    // fresh observation.
+    let challenge = if class == FaultClass::Broken {
+        match episode.challenge {
+            Some(challenge) if observation.answered_challenge() == Some(challenge) => Some(challenge),
+            Some(challenge) if episode.state == StateName::Challenged => return VoteDecision::ObserveAgain(challenge),
+            _ => already_answered,
+        }
+    } else {
+        None
     };
 
     VoteDecision::Approve(VoteContent {
@@ -93,7 +97,7 @@ fn decide_vote(observation: &Observation, episode: &EpisodeStatement, vote: Opti
 impl<C: StatementCodec> Agent<C> {
     /// Casts, renews or withdraws votes to match this agent's current verdicts.
     pub(super) fn update_votes(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) {
-        if !self.link_is_open() {
+        if !self.is_warden_link_open() {
             return;
         }
 
@@ -121,11 +125,14 @@ impl<C: StatementCodec> Agent<C> {
             match decide_vote(observation, &episode, self.votes.get(subject)) {
                 VoteDecision::Approve(content) => {
                     let ttl = policy.timing.class(content.class, &subject_policy.kind).map(|timing| timing.vote_ttl);
-                    self.cast_or_renew_vote(now, subject, content, ttl.unwrap_or_default() / 4, out);
+                    let renewal_interval = ttl.unwrap_or_default() / 4;
+                    self.cast_or_renew_vote(now, subject, content, renewal_interval, out);
                 }
-                VoteDecision::Observe(challenge) => {
+                VoteDecision::ObserveAgain(challenge) => {
                     self.votes.entry(subject.clone()).and_modify(|vote| vote.renew_at = None);
-                    if self.observing.insert(subject.clone(), challenge) != Some(challenge) {
+                    let is_new_challenge =
+                        self.pending_challenges.insert(subject.clone(), challenge) != Some(challenge);
+                    if is_new_challenge {
                         out.push(AgentEffect::Observe { subject: subject.clone(), challenge });
                     }
                 }
@@ -196,12 +203,14 @@ impl<C: StatementCodec> Agent<C> {
         }
 
         if content.class == FaultClass::Broken {
-            // Keep an existing mark for the same run, because it may hold the time of a repair.
-            let is_marked =
-                observation.broken.is_some_and(|mark| mark.incarnation == content.incarnation && mark.watched);
+            // Mark the subject as broken, so that one more failed tick is enough for DOWN. Keep an existing mark for
+            // the same run, because it may hold the time of a repair.
+            let is_marked = observation
+                .broken_mark
+                .is_some_and(|mark| mark.incarnation == content.incarnation && mark.has_seen_every_tick);
             if !is_marked {
-                observation.broken =
-                    Some(KnownBroken { incarnation: content.incarnation, repaired_at: None, watched: true });
+                observation.broken_mark =
+                    Some(BrokenMark { incarnation: content.incarnation, repaired_at: None, has_seen_every_tick: true });
             }
         }
 

@@ -5,7 +5,8 @@
 //! with holds, the warden's signature is the only proof of it.
 
 use super::{
-    CertificateError, CheckedCertificate, CheckedVote, ReceiptError, check_quorum, excluded_vendor, vendor_of,
+    CertificateError, CheckedCertificate, CheckedVote, ReceiptError, check_quorum, excluded_vendor,
+    persona_subject_vendor,
 };
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ballot::RunbookMotion;
@@ -32,7 +33,7 @@ pub(super) fn check_authority(
     let RunbookStep { index, undo } =
         StepId::decode(receipt.rung.0 as usize).runbook_step().ok_or(misshapen("rung"))?;
     let (runbook, terms, ballots) = match &entry.event {
-        RunbookEvent::UndoStarted(_) if undo && entry.saved.acting_transaction().is_some() => return Ok(None),
+        RunbookEvent::UndoStarted(_) if undo && entry.saved.running_transaction().is_some() => return Ok(None),
         RunbookEvent::Started { runbook, authority } if !undo && runbook.subject == receipt.subject => {
             match authority {
                 RunbookAuthority::Operator(_) => return Ok(None),
@@ -58,7 +59,7 @@ pub(super) fn check_authority(
 
     // If models chose the runbook, a vendor may not vote on any subject of its own personas.
     let excluded = match terms.question {
-        Some(_) => vendor_of(&receipt.subject, roster),
+        Some(_) => persona_subject_vendor(&receipt.subject, roster),
         None => excluded_vendor(&receipt.subject, roster),
     };
     Ok(Some(check_quorum(votes, excluded, receipt, roster)?))

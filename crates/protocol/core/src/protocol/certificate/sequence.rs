@@ -43,9 +43,9 @@ pub struct ReceiptSequence {
     /// Every receipt so far, by journal position.
     seen: BTreeMap<u64, ReceiptSummary>,
     /// The position of each attempt's INTENT.
-    begun: BTreeMap<Attempt, u64>,
+    intent_positions: BTreeMap<Attempt, u64>,
     /// Maps the position of a completed INTENT to the position of the receipt that completed it.
-    ended: BTreeMap<u64, u64>,
+    completed_intents: BTreeMap<u64, u64>,
 }
 
 /// The parts of a receipt that later checks need.
@@ -76,33 +76,34 @@ impl ReceiptSequence {
         if seq < last {
             return Err(SequenceError::OutOfOrder { seq, last });
         }
-        if let Some(before) = seq.checked_sub(1).and_then(|before| self.seen.get(&before))
-            && before.hash != receipt.previous
+        if let Some(predecessor) = seq.checked_sub(1).and_then(|previous_seq| self.seen.get(&previous_seq))
+            && predecessor.hash != receipt.previous
         {
             return Err(SequenceError::Unchained { seq });
         }
 
+        // A receipt that ends a repair must match the INTENT that began it, and must be the only one that ends it.
         if let Some(intent) = receipt.intent {
             let predates_all_receipts = intent < seq && self.seen.keys().next().is_none_or(|first| intent < *first);
             match self.seen.get(&intent) {
                 Some(begun) => {
-                    let same = [
+                    let field_checks = [
                         (begun.kind == ReceiptKind::Intent, "kind"),
                         (begun.attempt == attempt, "attempt"),
                         (begun.subject == receipt.subject, "subject"),
                     ];
-                    check_fields(&same).map_err(|field| SequenceError::IntentDiffers { seq, intent, field })?;
+                    check_fields(&field_checks).map_err(|field| SequenceError::IntentDiffers { seq, intent, field })?;
                 }
                 None if predates_all_receipts => {}
                 None => return Err(SequenceError::NoIntent { seq, intent }),
             }
-            if let Some(first) = self.ended.insert(intent, seq) {
+            if let Some(first) = self.completed_intents.insert(intent, seq) {
                 return Err(SequenceError::EndedTwice { intent, first, second: seq });
             }
         }
 
         if receipt.kind == ReceiptKind::Intent
-            && let Some(first) = self.begun.insert(attempt, seq)
+            && let Some(first) = self.intent_positions.insert(attempt, seq)
         {
             let Attempt { episode, rung, round } = attempt;
             return Err(SequenceError::BegunTwice { episode, rung, round, first, second: seq });

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 /// Payloads above this size are stored uncompressed. A compressed payload keeps an earlier payload (its base) in
 /// memory, plus its differences from that base. This limit keeps their combined size below the maximum statement size.
-const MAX_PACKED: usize = 8 * 1024;
+const MAX_PACKED_BYTES: usize = 8 * 1024;
 /// The minimum length of a match with the base payload. Shorter matches are stored as literal bytes.
 const MIN_COPY: usize = 8;
 /// The most bytes that one step can hold as literals, and the most that it can copy.
 const MAX_RUN: usize = u8::MAX as usize;
 /// Controls how long one payload serves as the compression base. It is replaced once the differences stored against it
 /// total this many times its size.
-const BASE_LIFE: usize = 4;
+const BASE_REUSE_FACTOR: usize = 4;
 /// The hash table that indexes the base has `1 << INDEX_BITS` slots.
 const INDEX_BITS: u32 = 11;
 
@@ -34,16 +34,18 @@ impl PackedPayload {
         Self { base: Arc::clone(payload), steps: Box::default() }
     }
 
+    /// Rebuilds the original payload. Each step appends its literal bytes, and then a range copied from the base.
     pub(super) fn unpack(&self) -> Arc<[u8]> {
         if self.steps.is_empty() {
             return Arc::clone(&self.base);
         }
         let mut payload = Vec::new();
         let mut steps = &*self.steps;
-        while let Some((&[literal, copied, low, high], rest)) = steps.split_first_chunk() {
-            let (literal, rest) = rest.split_at(literal.into());
+        while let Some((&[literal_len, copy_len, offset_low, offset_high], rest)) = steps.split_first_chunk() {
+            let (literal, rest) = rest.split_at(literal_len.into());
+            let offset = usize::from(u16::from_le_bytes([offset_low, offset_high]));
             payload.extend_from_slice(literal);
-            payload.extend_from_slice(&self.base[u16::from_le_bytes([low, high]).into()..][..copied.into()]);
+            payload.extend_from_slice(&self.base[offset..][..copy_len.into()]);
             steps = rest;
         }
         payload.into()
@@ -58,21 +60,21 @@ pub(super) struct PayloadPacker {
     /// bytes to their offset in `base`.
     index: Vec<u16>,
     /// The total size, in bytes, of all differences encoded against the current `base`.
-    written: usize,
+    difference_bytes: usize,
 }
 
 impl PayloadPacker {
     /// Compresses `payload` against the base, or makes it the new base. A very short or long one stays uncompressed.
     pub(super) fn pack(&mut self, payload: &Arc<[u8]>) -> PackedPayload {
-        if !(MIN_COPY..=MAX_PACKED).contains(&payload.len()) {
+        if !(MIN_COPY..=MAX_PACKED_BYTES).contains(&payload.len()) {
             return PackedPayload::uncompressed(payload);
         }
 
-        let base_is_worn_out = self.written >= self.base.len() * BASE_LIFE;
+        let base_is_worn_out = self.difference_bytes >= self.base.len() * BASE_REUSE_FACTOR;
         // A short vote must not be the base for long heartbeats.
         let base_is_too_short = payload.len() > self.base.len() * 2;
         if base_is_worn_out || base_is_too_short {
-            *self = Self { base: Arc::clone(payload), index: vec![0; 1 << INDEX_BITS], written: 0 };
+            *self = Self { base: Arc::clone(payload), index: vec![0; 1 << INDEX_BITS], difference_bytes: 0 };
             for offset in 0..payload.len() {
                 self.index[index_slot(&payload[offset..])] = offset as u16;
             }
@@ -80,11 +82,12 @@ impl PayloadPacker {
         }
 
         let steps = self.encode_differences(payload);
-        self.written += steps.len();
+        self.difference_bytes += steps.len();
         PackedPayload { base: Arc::clone(&self.base), steps: steps.as_slice().into() }
     }
 
-    /// Encodes the steps that rebuild the payload `rest` from the base, in the format at the top of this module.
+    /// Encodes the steps that rebuild the payload `rest` from the base. Each step is a count of literal bytes, a
+    /// count of bytes to copy, the offset in the base to copy from, and then the literal bytes.
     fn encode_differences(&self, mut rest: &[u8]) -> Vec<u8> {
         let mut steps = Vec::with_capacity(rest.len());
         let mut expected = 0;
@@ -137,7 +140,7 @@ mod tests {
 
     #[test]
     fn payloads_of_any_length_and_content_are_restored_exactly() {
-        let lengths = [0, 1, 7, 8, 9, 254, 255, 256, 511, MAX_PACKED, MAX_PACKED + 1];
+        let lengths = [0, 1, 7, 8, 9, 254, 255, 256, 511, MAX_PACKED_BYTES, MAX_PACKED_BYTES + 1];
         let payloads = lengths.map(|n| [noise(0, n), noise(n, n), vec![0; n]].map(Arc::<[u8]>::from)).concat();
         for first in &payloads {
             let mut packer = PayloadPacker::default();

@@ -96,11 +96,14 @@ fn a_full_statement_history_drops_its_oldest_statements() {
     for seq in 1..=1_000 {
         observe(&mut window, &said(seq, 0));
     }
-    assert_eq!(window.kept.len(), StatementWindow::CAPACITY);
+    assert_eq!(window.statements.len(), StatementWindow::CAPACITY);
     assert_eq!(window.head().unwrap().seq, 1_000);
     assert_eq!(window.get(&session_key("otto").public(), 1), None);
     assert_eq!(observe(&mut window, &said(1, 1)), WindowOutcome::TooOld, "an evicted statement cannot be compared");
-    assert_eq!(window.bytes, window.kept.values().map(|stored| stored.to_envelope().payload.len()).sum::<usize>());
+    assert_eq!(
+        window.payload_bytes,
+        window.statements.values().map(|stored| stored.to_envelope().payload.len()).sum::<usize>()
+    );
     for seq in 900..=1_000 {
         assert_eq!(window.get(&session_key("otto").public(), seq), Some(&said(seq, 0)));
     }
@@ -156,7 +159,7 @@ fn repeated_agent_restarts_neither_evict_stored_statements_nor_use_more_memory()
         let session = session_for(session_key, &request, "otto", "warden", number);
         assert!(window.renew(verify_session(&session, &roster(), &Proto).unwrap()));
     }
-    assert_eq!(window.ended.len(), 1);
+    assert_eq!(window.ended_runs.len(), 1);
     let lie = window.open_of_any_session(&said(5, 1), &Proto).unwrap();
     assert!(window.conflict(&lie).unwrap().check(&roster(), &Proto).is_ok());
     assert!(window.open(&said(6, 0), &Proto).is_err(), "an ended run cannot add statements");

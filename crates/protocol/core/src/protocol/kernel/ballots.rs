@@ -1,6 +1,6 @@
 //! Admits and counts ballots, which are the agents' votes on runbooks (rules S1 and S4).
 
-use super::{Kernel, ProposalDenial, SubjectRecord, Trusted};
+use super::{Kernel, ProposalDenial, SubjectRecord, TrustedInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::runbook::ballot::{BallotReport, BallotTerms, RunbookBallot, RunbookMotion, SignedBallot};
@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct BallotBox {
     /// The nonce that a ballot must name. It changes after every runbook step or undo.
     pub nonce: Nonce,
-    latest: BTreeMap<PersonaId, CastBallot>,
+    latest: BTreeMap<PersonaId, VerifiedBallot>,
 }
 
 /// A verified ballot.
 #[derive(Clone, Debug, Hash)]
-pub struct CastBallot {
+pub struct VerifiedBallot {
     pub ballot: RunbookBallot,
     signed: SignedBallot,
     pub notes: Vec<EvidenceNote>,
@@ -47,7 +47,7 @@ pub struct ModelChoice {
 
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Discards the subject's ballots, so that the agents check again.
-    pub fn renew_ballots(&mut self, name: &SubjectName) {
+    pub fn reset_ballot_box(&mut self, name: &SubjectName) {
         let nonce = self.next_nonce();
         let has_runbooks = self.runbooks.for_subject(name).next().is_some();
         if has_runbooks && let Some(subject) = self.subjects.get_mut(name) {
@@ -58,7 +58,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Stores and returns a ballot. Its sender, `pid`, must be the main process of the agent that signed it.
     pub fn accept_ballot(
         &mut self,
-        _: Trusted,
+        _: TrustedInput,
         now: Timestamp,
         pid: u32,
         report: BallotReport,
@@ -71,14 +71,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let ballots = self.subjects.get_mut(&ballot.subject).and_then(|subject| subject.ballots.as_mut());
         let BallotBox { nonce, latest } = ballots.ok_or("the subject has no runbooks")?;
-        let is_newest = latest.get(&member.persona).is_none_or(|cast| cast.ballot.signed_at <= ballot.signed_at);
+        let is_newest = latest.get(&member.persona).is_none_or(|stored| stored.ballot.signed_at <= ballot.signed_at);
         let is_current = ballot.nonce == nonce.to_string() && ballot.policy == self.policy.digest.to_string();
         if !is_newest || !is_current || !ballot.is_fresh(now) {
             return Err("the ballot is outdated");
         }
 
         let notes = EvidenceNote::select_within_limit(report.notes, EvidenceNote::MAX_PER_AGENT);
-        latest.insert(member.persona.clone(), CastBallot { ballot: ballot.clone(), signed: report.ballot, notes });
+        latest.insert(member.persona.clone(), VerifiedBallot { ballot: ballot.clone(), signed: report.ballot, notes });
         Ok((member.persona.clone(), ballot))
     }
 
@@ -87,16 +87,16 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub fn counted_ballots<'a>(
         &self,
         subject: &'a SubjectRecord<P>,
-        test: impl Fn(&CastBallot, &Attestation) -> bool,
-    ) -> BTreeMap<&'a VendorId, &'a CastBallot> {
+        test: impl Fn(&VerifiedBallot, &Attestation) -> bool,
+    ) -> BTreeMap<&'a VendorId, &'a VerifiedBallot> {
         let all = subject.ballots.iter().flat_map(|ballots| &ballots.latest);
-        let counted = all.filter_map(|(persona, cast)| {
+        let counted = all.filter_map(|(persona, verified)| {
             let latest = subject.verdicts.get(persona)?;
-            let is_counted = self.voters_on(subject).includes(&latest.vendor)
+            let is_counted = self.eligible_voters(subject).includes(&latest.vendor)
                 && self.now.saturating_since(latest.heard_at) <= self.verdict_ttl()
-                && cast.ballot.is_fresh(self.now)
-                && test(cast, &latest.attestation);
-            is_counted.then_some((&latest.vendor, cast))
+                && verified.ballot.is_fresh(self.now)
+                && test(verified, &latest.attestation);
+            is_counted.then_some((&latest.vendor, verified))
         });
         counted.collect()
     }
@@ -114,22 +114,26 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let incarnation = subject.episode.incarnation;
         let motion = RunbookMotion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
 
-        let mut ballots = self.counted_ballots(subject, |cast, verdict| {
+        // A ballot counts if it is for exactly this proposal, and its voter still reports the fault in this run. A
+        // crash loop has no single run, and a preventive runbook needs no fault. If models chose the runbook, the
+        // voter's own model must be among them.
+        let mut ballots = self.counted_ballots(subject, |verified, verdict| {
             let fault = if crash_loop { reported_fault_or_crash_loop(verdict) } else { reported_fault(verdict) };
-            cast.ballot.mismatched_field(&motion).is_none()
+            verified.ballot.mismatched_field(&motion).is_none()
                 && (crash_loop || verdict.incarnation == incarnation)
                 && (runbook.preventive || fault == Some(class))
-                && choice.as_ref().is_none_or(|choice| choice.personas.contains(&cast.signed.persona))
+                && choice.as_ref().is_none_or(|choice| choice.personas.contains(&verified.signed.persona))
         });
         if choice.is_some() {
             // The subject's own vendor has no ballot on a runbook that the models choose.
-            ballots.retain(|vendor, _| self.other_vendors(subject).includes(vendor));
+            ballots.retain(|vendor, _| self.vendors_except_own(subject).includes(vendor));
         }
 
-        let count = self.voters_on(subject).count(ballots.keys().copied());
+        let count = self.eligible_voters(subject).count(ballots.keys().copied());
         if !count.is_quorum() {
             return Err(ProposalDenial::NotEnoughVendors(count));
         }
-        Ok(RunbookAuthority::Quorum { terms, ballots: ballots.into_values().map(|cast| cast.signed.clone()).collect() })
+        let ballots = ballots.into_values().map(|verified| verified.signed.clone()).collect();
+        Ok(RunbookAuthority::Quorum { terms, ballots })
     }
 }

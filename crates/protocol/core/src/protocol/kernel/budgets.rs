@@ -21,7 +21,7 @@
 //! * When a stopped executor returns, the cool-down starts over for each subject whose repair was aborted.
 
 use super::ledger::{BudgetSpent, DAY, RepairLedger};
-use super::{Kernel, ProposalDenial, RecoveredJournal, StepKind, SubjectRecord, Trusted, VOTABLE};
+use super::{Kernel, ProposalDenial, RecoveredJournal, StepKind, SubjectRecord, TrustedInput, VOTABLE_CLASSES};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{EpisodeState, RunningAction};
 use crate::protocol::evidence::{Attestation, UnitState, Verdict};
@@ -37,18 +37,18 @@ use std::time::Duration;
 pub(super) const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the uptime, summed over all boots, is saved to the journal while any repair counts against the daily
 /// limit. That limit's day is measured in this uptime, so a restart lengthens the day by at most this much.
-const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+const UPTIME_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The limits that one repair counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RepairCost {
     /// Whether it takes one repair from the subject's budget.
-    budget: bool,
-    subject_day: DailyLimit,
+    spends_budget: bool,
+    subject_daily_limit: DailyLimit,
     /// Whether it counts towards the node's daily limit.
-    node_day: bool,
+    counts_for_node: bool,
     /// Whether it lengthens the subject's cool-down.
-    cool_down: bool,
+    lengthens_cool_down: bool,
 }
 
 /// Which of the subject's daily limits a repair counts against. A vendor's daily count is the sum of its subjects'.
@@ -61,23 +61,35 @@ enum DailyLimit {
 }
 
 impl RepairCost {
-    pub const STEP: Self = Self { budget: true, subject_day: DailyLimit::Steps, node_day: true, cool_down: true };
+    pub const STEP: Self = Self {
+        spends_budget: true,
+        subject_daily_limit: DailyLimit::Steps,
+        counts_for_node: true,
+        lengthens_cool_down: true,
+    };
     /// A runbook takes nothing from the subject's budget. The default ladder leaves just one repair there, so only one
     /// runbook could run otherwise.
-    pub const RUNBOOK: Self = Self { budget: false, ..Self::STEP };
-    const FREE: Self = Self { budget: false, subject_day: DailyLimit::None, node_day: false, cool_down: false };
+    pub const RUNBOOK: Self = Self { spends_budget: false, ..Self::STEP };
+    const FREE: Self = Self {
+        spends_budget: false,
+        subject_daily_limit: DailyLimit::None,
+        counts_for_node: false,
+        lengthens_cool_down: false,
+    };
 
+    /// The limits that `step` counts against. A ladder step counts against all of them, but a copy of the datastore is
+    /// free. A retry lengthens no cool-down, and spends the subject's budget only if that is a hard cap.
     pub fn for_step<P>(subject: &SubjectRecord<P>, step: Rung, kind: StepKind) -> Self {
         match kind {
             StepKind::Ladder if subject.is_datastore_copy(step) => Self::FREE,
             StepKind::Ladder => Self::STEP,
-            StepKind::Retry if subject.ledger.is_hard_cap() => Self { cool_down: false, ..Self::STEP },
-            StepKind::Retry => Self { subject_day: DailyLimit::Retries, node_day: true, ..Self::FREE },
+            StepKind::Retry if subject.ledger.is_hard_cap() => Self { lengthens_cool_down: false, ..Self::STEP },
+            StepKind::Retry => Self { subject_daily_limit: DailyLimit::Retries, counts_for_node: true, ..Self::FREE },
         }
     }
 
-    pub fn counts_towards_per_day(self) -> bool {
-        self.subject_day == DailyLimit::Steps
+    pub fn counts_towards_daily_limit(self) -> bool {
+        self.subject_daily_limit == DailyLimit::Steps
     }
 }
 
@@ -126,11 +138,11 @@ pub(super) fn recover_ledger(
     recovered: &RecoveredJournal,
     subject: Option<&SubjectName>,
     budget: &BudgetPolicy,
-    accumulated: Duration,
+    total_uptime: Duration,
 ) -> RepairLedger {
     match recovered.ledgers.iter().find(|entry| entry.subject.as_ref() == subject) {
         Some(entry) => RepairLedger::from_entry(entry, budget),
-        None => RepairLedger::full(budget, accumulated),
+        None => RepairLedger::full(budget, total_uptime),
     }
 }
 
@@ -140,7 +152,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// If `stored` lacks that number, it is counted from the recovered receipts. A repair that is older than those
     /// counts as a ladder step, which has the stricter limit.
     pub(super) fn recover_retries(&mut self, recovered: &RecoveredJournal, stored: &BTreeMap<SubjectName, u32>) {
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let envelopes = recovered.receipts.iter().rev();
         let newest_first: Vec<_> = envelopes.filter_map(|envelope| self.open_own_receipt(envelope)).collect();
         let aborts = newest_first.iter().filter(|receipt| receipt.kind == ReceiptKind::Abort);
@@ -150,29 +162,32 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             .filter(|receipt| receipt.kind == ReceiptKind::Intent && !aborted.contains(&receipt.seq));
 
         for subject in self.subjects.values_mut().filter(|subject| !subject.ledger.is_hard_cap()) {
-            let own = repairs.clone().filter(|intent| intent.subject == subject.name);
-            let today = own.take(subject.ledger.spent_today(accumulated) as usize);
+            let subject_repairs = repairs.clone().filter(|intent| intent.subject == subject.name);
+            let today = subject_repairs.take(subject.ledger.spent_today(total_uptime) as usize);
             let recount = || today.map(|intent| u32::from(intent.detail == StepKind::Retry.receipt_detail())).sum();
             subject.ledger.retries_today = stored.get(&subject.name).copied().unwrap_or_else(recount);
         }
     }
 
     pub fn node_ledger(&self) -> &RepairLedger {
-        &self.node
+        &self.node_ledger
     }
 
     /// Checks that the subject, its vendor and the node each have a repair left, as far as `cost` counts for them.
     pub fn check_budgets(&self, subject: &SubjectRecord<P>, cost: RepairCost) -> Result<(), BudgetSpent> {
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let budget = &subject.policy.budget;
-        match cost.subject_day {
-            _ if cost.budget => subject.ledger.allows(budget, accumulated)?,
-            DailyLimit::Steps => subject.ledger.check_daily_limit(budget, accumulated)?,
-            DailyLimit::Retries => subject.ledger.check_retry_limit(budget, accumulated)?,
-            DailyLimit::None => {}
+        if cost.spends_budget {
+            subject.ledger.allows(budget, total_uptime)?;
+        } else {
+            match cost.subject_daily_limit {
+                DailyLimit::Steps => subject.ledger.check_daily_limit(budget, total_uptime)?,
+                DailyLimit::Retries => subject.ledger.check_retry_limit(budget, total_uptime)?,
+                DailyLimit::None => {}
+            }
         }
 
-        if cost.node_day && self.has_node_limit() {
+        if cost.counts_for_node && self.has_node_limit() {
             self.check_node_limit(self.policy.node_per_day)?;
             self.check_vendor_share(subject)?;
         }
@@ -190,7 +205,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether the operator has configured `node_per_day`.
     pub fn has_node_limit(&self) -> bool {
-        !self.default_limits.node_per_day
+        !self.default_limits.is_node_limit_default
     }
 
     /// The node's daily limit without its reserve, which is the last fifth.
@@ -199,13 +214,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     fn check_node_limit(&self, per_day: u32) -> Result<(), BudgetSpent> {
-        let spent = self.node.spent_today(self.total_uptime());
+        let spent = self.node_ledger.spent_today(self.total_uptime());
         if spent >= per_day {
             return Err(BudgetSpent::Node { spent, per_day });
         }
         Ok(())
     }
 
+    /// Checks that the subjects of this subject's vendor have not used up their equal share of the node's daily limit.
     fn check_vendor_share(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
         let Some(vendor) = &subject.policy.vendor else { return Ok(()) };
         let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
@@ -233,7 +249,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         match kind {
             StepKind::Retry if self.now < subject.retry_from => Err(ProposalDenial::CoolDown),
             StepKind::Retry => Ok(self.check_retry_budgets(subject)?),
-            StepKind::Ladder if subject.copies.contains(&step) => Err(ProposalDenial::AlreadyCopied),
+            StepKind::Ladder if subject.used_copy_steps.contains(&step) => Err(ProposalDenial::AlreadyCopied),
             StepKind::Ladder => Ok(self.check_budgets(subject, RepairCost::for_step(subject, step, kind))?),
         }
     }
@@ -246,11 +262,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             subject.ledger.try_rung(step);
         }
         if subject.is_datastore_copy(step) {
-            subject.copies.insert(step);
+            subject.used_copy_steps.insert(step);
         }
 
         let cost = RepairCost::for_step(subject, step, kind);
-        self.charge(name, cost);
+        self.charge_repair(name, cost);
     }
 
     /// Refunds an aborted step, marks it as untried again, and doubles the cool-down.
@@ -260,18 +276,18 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if kind == StepKind::Ladder {
             subject.ledger.untry_rung(step);
         }
-        subject.copies.remove(&step);
+        subject.used_copy_steps.remove(&step);
 
         let cost = RepairCost::for_step(subject, step, kind);
-        self.wait_after_abort(name);
-        self.refund(name, cost, acting.charged_at);
+        self.lengthen_cool_down_after_abort(name);
+        self.refund_repair(name, cost, acting.charged_at);
     }
 
     /// Sets when the subject may be retried next, and when it may use the node's reserve again. Call this after a retry
     /// has run.
     pub(super) fn delay_next_retry(&mut self, name: &SubjectName) {
         let now = self.now;
-        let has_used_reserve = self.node.spent_today(self.total_uptime()) > self.unreserved_repairs();
+        let has_used_reserve = self.node_ledger.spent_today(self.total_uptime()) > self.unreserved_repairs();
         let subject = self.subject_mut(name);
         subject.retry_from = now + MIN_RETRY_INTERVAL;
         if has_used_reserve {
@@ -286,11 +302,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return RepairCost::RUNBOOK;
         }
 
-        let has_configured_limit = !self.default_limits.per_day.contains(&runbook.subject);
+        let has_configured_limit = !self.default_limits.subjects_with_default_per_day.contains(&runbook.subject);
         let subject_day = if has_configured_limit { DailyLimit::Steps } else { DailyLimit::None };
-        RepairCost { subject_day, node_day: self.has_node_limit(), ..RepairCost::FREE }
+        RepairCost { subject_daily_limit: subject_day, counts_for_node: self.has_node_limit(), ..RepairCost::FREE }
     }
 
+    /// Checks that the daily limits allow the runbook. A preventive one also has a daily limit of its own. Any other
+    /// needs a repair left in the subject's budget if that is a hard cap, although it does not spend it.
     pub fn check_runbook_budgets(&self, subject: &SubjectRecord<P>, runbook: &Runbook) -> Result<(), ProposalDenial> {
         if runbook.preventive {
             if self.runbooks.saved.preventive_runs.runs_today(&runbook.name) >= PREVENTIVE_PER_DAY {
@@ -316,21 +334,21 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     pub(super) fn charge_runbook(&mut self, runbook: &Runbook) {
         if runbook.preventive {
-            let accumulated = self.total_uptime();
-            self.runbooks.saved.preventive_runs.charge(&runbook.name, accumulated);
+            let total_uptime = self.total_uptime();
+            self.runbooks.saved.preventive_runs.charge(&runbook.name, total_uptime);
         }
-        self.charge(&runbook.subject, self.runbook_cost(runbook));
+        self.charge_repair(&runbook.subject, self.runbook_cost(runbook));
     }
 
     /// Refunds an aborted runbook, and limits the cool-down to `delay`. Aborts are common here, because a unit that
     /// keeps crashing often restarts before the runbook can start.
     pub(super) fn refund_runbook(&mut self, runbook: &Runbook, charged_at: Duration, delay: Duration) {
         let cost = self.runbook_cost(runbook);
-        if cost.cool_down {
-            self.wait_after_abort(&runbook.subject);
+        if cost.lengthens_cool_down {
+            self.lengthen_cool_down_after_abort(&runbook.subject);
             self.subject_mut(&runbook.subject).ledger.limit_cool_down(delay);
         }
-        self.refund(&runbook.subject, cost, charged_at);
+        self.refund_repair(&runbook.subject, cost, charged_at);
     }
 
     /// Resets the ladder after a runbook that helped, and refunds its failed steps to the subject's budget. Otherwise,
@@ -338,7 +356,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// towards the daily limits.
     pub fn refund_ladder(&mut self, name: &SubjectName) {
         let subject = self.subject_mut(name);
-        if subject.runbook_credit != RunbookCredit::Earned || subject.under_way.is_some() {
+        if subject.runbook_credit != RunbookCredit::Earned || subject.step_under_way.is_some() {
             return;
         }
         subject.runbook_credit = RunbookCredit::None;
@@ -350,22 +368,22 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Charges one repair to the subject and the node, and journals both.
-    fn charge(&mut self, name: &SubjectName, cost: RepairCost) {
-        let accumulated = self.total_uptime();
-        if cost.node_day {
-            self.node.count_today(accumulated);
+    fn charge_repair(&mut self, name: &SubjectName, cost: RepairCost) {
+        let total_uptime = self.total_uptime();
+        if cost.counts_for_node {
+            self.node_ledger.count_today(total_uptime);
         }
 
         let subject = self.subject_mut(name);
-        if cost.budget {
+        if cost.spends_budget {
             subject.ledger.spend_repair();
         }
-        match cost.subject_day {
-            DailyLimit::Steps => subject.ledger.count_today(accumulated),
-            DailyLimit::Retries => subject.ledger.count_retry(accumulated),
+        match cost.subject_daily_limit {
+            DailyLimit::Steps => subject.ledger.count_today(total_uptime),
+            DailyLimit::Retries => subject.ledger.count_retry(total_uptime),
             DailyLimit::None => {}
         }
-        if cost.cool_down {
+        if cost.lengthens_cool_down {
             subject.ledger.inactive();
             self.lengthen_cool_down(name);
         }
@@ -375,37 +393,41 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Refunds an aborted repair to the subject and the node, and journals both. The cool-down is not refunded.
-    fn refund(&mut self, name: &SubjectName, cost: RepairCost, charged_at: Duration) {
+    fn refund_repair(&mut self, name: &SubjectName, cost: RepairCost, charged_at: Duration) {
         let subject = self.subject_mut(name);
-        match cost.subject_day {
-            _ if cost.budget => subject.ledger.give_back(&subject.policy.budget, charged_at),
-            DailyLimit::Steps => subject.ledger.uncount_today(charged_at),
-            DailyLimit::Retries => subject.ledger.uncount_retry(charged_at),
-            DailyLimit::None => {}
+        if cost.spends_budget {
+            subject.ledger.give_back(&subject.policy.budget, charged_at);
+        } else {
+            match cost.subject_daily_limit {
+                DailyLimit::Steps => subject.ledger.uncount_today(charged_at),
+                DailyLimit::Retries => subject.ledger.uncount_retry(charged_at),
+                DailyLimit::None => {}
+            }
         }
-        if cost.node_day {
-            self.node.give_back(&node_budget(&self.policy), charged_at);
+        if cost.counts_for_node {
+            self.node_ledger.give_back(&node_budget(&self.policy), charged_at);
         }
 
         self.append_ledger(Some(name));
         self.append_ledger(None);
     }
 
+    /// Starts a cool-down for the subject that is twice as long as its last, within the limits for its kind.
     pub(super) fn lengthen_cool_down(&mut self, name: &SubjectName) {
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let timing = self.subjects[name].policy.paced(&self.policy.timing);
-        self.subject_mut(name).ledger.lengthen_cool_down(&timing, accumulated);
+        self.subject_mut(name).ledger.lengthen_cool_down(&timing, total_uptime);
     }
 
-    fn wait_after_abort(&mut self, name: &SubjectName) {
-        let accumulated = self.total_uptime();
+    fn lengthen_cool_down_after_abort(&mut self, name: &SubjectName) {
+        let total_uptime = self.total_uptime();
         let timing = self.subjects[name].policy.paced(&self.policy.timing);
-        self.subject_mut(name).ledger.wait_after_abort(&timing, accumulated);
+        self.subject_mut(name).ledger.wait_after_abort(&timing, total_uptime);
     }
 
     /// Shortens the cool-down to its first length. Call this when the executor is back, because each abort during its
     /// absence has doubled the cool-down.
-    pub fn shorten_cool_down(&mut self, _: Trusted, name: &SubjectName) {
+    pub fn shorten_cool_down(&mut self, _: TrustedInput, name: &SubjectName) {
         let first = self.policy.timing.cool_down;
         self.subject_mut(name).ledger.limit_cool_down(first);
     }
@@ -415,13 +437,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let subject = &self.subjects[name];
         let is_up = subject.unit.as_ref().is_some_and(UnitState::is_running)
             && self.quorum_reports(subject, Attestation::counts_as_up);
-        if !is_up || subject.ledger.is_hard_cap() || subject.under_way.is_some() {
+        if !is_up || subject.ledger.is_hard_cap() || subject.step_under_way.is_some() {
             return;
         }
 
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let first = subject.policy.paced(&self.policy.timing).cool_down;
-        if self.subject_mut(name).ledger.renew_cool_down(first, accumulated) {
+        if self.subject_mut(name).ledger.shorten_or_clear_cool_down(first, total_uptime) {
             self.save_ledger(name);
         }
     }
@@ -430,16 +452,17 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub fn is_healthy(&self, subject: &SubjectRecord<P>) -> bool {
         matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_))
             && subject.unit.as_ref().is_some_and(UnitState::is_running)
-            && !VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class))
+            && !VOTABLE_CLASSES.iter().any(|class| self.quorum_reports_down(subject, *class))
     }
 
     /// Refills the budgets, and resets the ladders of subjects that have long been healthy. `is_in_doubt` lets a
     /// proposer withhold the credit for healthy time.
     pub fn refill_budgets(&mut self, is_in_doubt: impl Fn(&SubjectRecord<P>) -> bool) {
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let is_up = |verdict: &Attestation| verdict.verdict == Verdict::Up;
         let observe = |subject: &SubjectRecord<P>| {
-            let awaits_up = !subject.copies.is_empty()
+            // These are refunded or cleared once a quorum sees the subject up.
+            let awaits_up = !subject.used_copy_steps.is_empty()
                 || subject.runbook_credit == RunbookCredit::Pending
                 || subject.failed_steps > 0;
             let is_healthy = self.is_healthy(subject) && !is_in_doubt(subject);
@@ -448,15 +471,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         };
         let observed: Vec<_> = self.subjects.values().map(observe).collect();
 
-        let mut earned = Vec::new();
+        let mut ledgers_to_save = Vec::new();
         for (subject, (is_healthy, is_up_again)) in self.subjects.values_mut().zip(observed) {
             if is_up_again {
-                subject.copies.clear();
+                subject.used_copy_steps.clear();
             }
             if is_up_again && is_healthy && subject.failed_steps > 0 {
                 let failed = std::mem::take(&mut subject.failed_steps);
                 subject.refund_steps(failed);
-                earned.push(subject.name.clone());
+                ledgers_to_save.push(subject.name.clone());
             }
 
             let has_open_runbook = self.runbooks.saved.transactions_on(&subject.name).next().is_some();
@@ -472,19 +495,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
             if !is_healthy {
                 subject.ledger.inactive();
-                if !subject.ledger.is_hard_cap() && subject.ledger.refill_if_due(&subject.policy.budget, accumulated) {
-                    earned.push(subject.name.clone());
+                if !subject.ledger.is_hard_cap() && subject.ledger.refill_if_due(&subject.policy.budget, total_uptime) {
+                    ledgers_to_save.push(subject.name.clone());
                 }
-            } else if subject.ledger.active(&subject.policy.budget, &self.policy.timing, accumulated) {
+            } else if subject.ledger.active(&subject.policy.budget, &self.policy.timing, total_uptime) {
                 subject.episode.rung = subject.ledger.rung;
-                subject.copies.retain(|step| subject.ledger.has_tried(*step));
-                earned.push(subject.name.clone());
+                subject.used_copy_steps.retain(|step| subject.ledger.has_tried(*step));
+                ledgers_to_save.push(subject.name.clone());
             }
         }
 
-        earned.iter().for_each(|name| self.save_ledger(name));
+        ledgers_to_save.iter().for_each(|name| self.save_ledger(name));
         if self.journal.is_usable() {
-            self.runbooks.saved.preventive_runs.end_day_if_due(accumulated);
+            self.runbooks.saved.preventive_runs.end_day_if_due(total_uptime);
         }
     }
 
@@ -497,28 +520,29 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Appends the ledger of a subject, or of the node if that is `None`.
     pub(super) fn append_ledger(&mut self, subject: Option<&SubjectName>) {
-        let accumulated = self.total_uptime();
-        let ledger = subject.map_or(&self.node, |name| &self.subjects[name].ledger);
-        let entry = ledger.entry(subject.cloned(), accumulated);
+        let total_uptime = self.total_uptime();
+        let ledger = subject.map_or(&self.node_ledger, |name| &self.subjects[name].ledger);
+        let entry = ledger.entry(subject.cloned(), total_uptime);
         let retries = if ledger.is_hard_cap() { Vec::new() } else { RetriesToday(ledger.retries_today).encode() };
 
-        self.journal.accumulated_saved = accumulated;
-        self.append_extended(retries, Record::Ledger(entry));
+        self.journal.saved_uptime = total_uptime;
+        self.append_with_extra_fields(retries, Record::Ledger(entry));
     }
 
-    /// When to write the accumulated uptime to the journal next. `None` unless a repair counts against today's budget.
+    /// When to write the total uptime to the journal next. `None` unless a repair counts against today's budget.
     ///
     /// The daily repair limit resets after a day of this uptime. Without these writes, it would never reset on a node
     /// that restarts more often than daily.
     pub fn next_uptime_save(&self) -> Option<Duration> {
-        let saved = self.journal.accumulated_saved;
-        let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node]);
+        let saved = self.journal.saved_uptime;
+        let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node_ledger]);
         let has_repairs_today = ledgers.any(|ledger| ledger.spent_today(saved) > 0);
         let has_preventive_runs = !self.runbooks.saved.preventive_runs.counts.is_empty();
 
-        if has_repairs_today || has_preventive_runs { Some(saved + CLOCK_SAVE_INTERVAL) } else { None }
+        if has_repairs_today || has_preventive_runs { Some(saved + UPTIME_SAVE_INTERVAL) } else { None }
     }
 
+    /// Journals the total uptime, which is part of the node's ledger, if its periodic save is due.
     pub fn save_uptime_if_due(&mut self) {
         if self.journal.is_usable() && self.next_uptime_save().is_some_and(|due| due <= self.total_uptime()) {
             self.append_ledger(None);
@@ -531,9 +555,10 @@ impl PreventiveRuns {
         self.counts.get(runbook).copied().unwrap_or_default()
     }
 
-    fn charge(&mut self, runbook: &str, accumulated: Duration) {
+    /// Counts one run of `runbook`. The first run of any preventive runbook starts the day.
+    fn charge(&mut self, runbook: &str, total_uptime: Duration) {
         if self.counts.is_empty() {
-            self.day_began = accumulated;
+            self.day_began = total_uptime;
         }
         *self.counts.entry(runbook.to_owned()).or_default() += 1;
     }
@@ -544,8 +569,8 @@ impl PreventiveRuns {
         }
     }
 
-    fn end_day_if_due(&mut self, accumulated: Duration) {
-        if accumulated.saturating_sub(self.day_began) >= DAY {
+    fn end_day_if_due(&mut self, total_uptime: Duration) {
+        if total_uptime.saturating_sub(self.day_began) >= DAY {
             *self = Self::default();
         }
     }

@@ -23,16 +23,16 @@ impl<'a> EligibleVendors<'a> {
         Self { roster, excluded: None }
     }
 
-    /// All vendors but `own`, the subject's vendor, for a question on which that vendor has no vote.
-    pub fn except(roster: &'a Roster, own: Option<&'a VendorId>) -> Self {
-        Self { roster, excluded: own }
+    /// All vendors but `excluded`, the subject's vendor, for a question on which that vendor has no vote.
+    pub fn except(roster: &'a Roster, excluded: Option<&'a VendorId>) -> Self {
+        Self { roster, excluded }
     }
 
     pub fn includes(self, vendor: &VendorId) -> bool {
         self.excluded != Some(vendor)
     }
 
-    /// Counts each eligible vendor once.
+    /// Counts each eligible vendor in `vendors` once, and pairs that count with the quorum size.
     pub fn count<'v>(self, vendors: impl IntoIterator<Item = &'v VendorId>) -> VendorCount {
         let mut distinct = Vec::new();
         for vendor in vendors {

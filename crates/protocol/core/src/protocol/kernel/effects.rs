@@ -37,7 +37,7 @@ pub enum WardenEffect {
     /// Send every agent this receipt, which is now on disk.
     PublishReceipt(Envelope),
     /// Send this statement to every agent. An agent that holds a conflicting version can then prove the equivocation.
-    Show(Envelope),
+    ForwardStatement(Envelope),
     /// Answer a caller.
     Reply { to: ReplyTo, answer: WardenAnswer },
     /// Ask the process that is reported as hung to echo a nonce. Send nothing if that process is not connected to the
@@ -77,7 +77,7 @@ pub enum WardenAnswer {
         seq: u64,
     },
     /// `None` without a fleet, while the warden is starting, or if the journal is unusable.
-    Gate(Option<GateStatus>),
+    Gate(Option<FleetGateStatus>),
     Refused {
         /// Why the request was refused, as a label from a fixed set.
         reason: &'static str,
@@ -88,7 +88,7 @@ pub enum WardenAnswer {
 
 /// The state of this node's k3s, as the warden reports it to the fleet process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GateStatus {
+pub struct FleetGateStatus {
     /// When this status was taken. The warden can no longer use a grant (permission to restart k3s) that had
     /// expired by then.
     pub at: Timestamp,
@@ -96,12 +96,12 @@ pub struct GateStatus {
     /// A k3s repair is ready, and waits only for the fleet's permission to restart (a slot).
     pub wants_slot: bool,
     /// A repair that needed a fleet slot is in progress.
-    pub acting: bool,
+    pub is_repairing: bool,
     /// The journal position of the latest k3s repair that needed the fleet's permission (a slot) and was not aborted; 0
     /// if there is none.
     pub last_restart: u64,
     /// A quorum sees k3s healthy.
-    pub healthy: bool,
+    pub is_healthy: bool,
 }
 
 /// Facts for logs and metrics.
@@ -146,27 +146,29 @@ pub enum WardenEvent {
 
 impl<C: StatementCodec, P> Kernel<C, P> {
     pub fn emit_event(&mut self, event: WardenEvent) {
-        self.out.push(WardenEffect::Event(event));
+        self.effects.push(WardenEffect::Event(event));
     }
 
     pub fn reply(&mut self, to: ReplyTo, answer: WardenAnswer) {
-        self.out.push(WardenEffect::Reply { to, answer });
+        self.effects.push(WardenEffect::Reply { to, answer });
     }
 
     /// Replies once every record so far is on disk.
     pub fn reply_when_synced(&mut self, to: ReplyTo, answer: WardenAnswer) {
-        if self.journal.synced == self.journal.head.seq {
+        if self.journal.synced_seq == self.journal.head.seq {
             return self.reply(to, answer);
         }
-        self.journal.after_sync.push_back((self.journal.head.seq, DeferredEffect::Reply { to, answer }));
+        self.journal.deferred_effects.push_back((self.journal.head.seq, DeferredEffect::Reply { to, answer }));
     }
 
+    /// Asks the process `pid`, which is reported as hung, to echo `nonce`.
     pub fn send_challenge(&mut self, pid: u32, nonce: Nonce) {
-        self.out.push(WardenEffect::Challenge { pid, nonce });
+        self.effects.push(WardenEffect::Challenge { pid, nonce });
     }
 
-    /// Asks the daemon for a challenged process's CPU use. [`WardenEffect::ReadCpu`] describes the arguments.
-    pub fn request_cpu_reading(&mut self, pid: u32, nonce: Nonce, hear_out: bool) {
-        self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out });
+    /// Asks the daemon for the CPU use of the process `pid`, for the challenge `nonce`. With `drain_inputs_first`, the
+    /// daemon passes on all queued inputs before it replies, because the challenge's answer may be among them.
+    pub fn request_cpu_reading(&mut self, pid: u32, nonce: Nonce, drain_inputs_first: bool) {
+        self.effects.push(WardenEffect::ReadCpu { pid, nonce, hear_out: drain_inputs_first });
     }
 }

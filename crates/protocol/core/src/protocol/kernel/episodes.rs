@@ -6,7 +6,7 @@
 
 use super::budgets::{MIN_RETRY_INTERVAL, RunbookCredit, recover_ledger};
 use super::vote_keeper::VoteKeeper;
-use super::{Kernel, RecoveredJournal, SubjectRecord, Trusted, WardenEffect, WardenEvent};
+use super::{Kernel, RecoveredJournal, SubjectRecord, TrustedInput, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::crash_loop::CrashLoopDetector;
 use crate::protocol::episode::{CertifiedFault, EpisodeState, RunningChallenge};
@@ -24,12 +24,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         &mut self,
         name: &SubjectName,
         recovered: &RecoveredJournal,
-        plan: P,
+        proposer_state: P,
     ) -> SubjectRecord<P> {
         let policy = self.policy.subjects[name].clone();
-        let mut ledger = recover_ledger(recovered, Some(name), &policy.budget, self.accumulated_before);
-        if self.default_limits.budgets.contains(name) && policy.kind != SubjectKind::K3s {
-            ledger.refill_with_uptime();
+        let mut ledger = recover_ledger(recovered, Some(name), &policy.budget, self.uptime_at_start);
+        if self.default_limits.subjects_with_default_budget.contains(name) && policy.kind != SubjectKind::K3s {
+            ledger.lift_hard_cap();
         }
 
         let episode = EpisodeStatement {
@@ -60,21 +60,21 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             votes: VoteKeeper::default(),
             verdicts: BTreeMap::new(),
             ballots: None,
-            approved: None,
+            approval: None,
             state: EpisodeState::Healthy,
-            since: self.now,
+            state_since: self.now,
             reason: StateReason::Started,
-            under_way: None,
+            step_under_way: None,
             ledger,
-            copies: BTreeSet::new(),
+            used_copy_steps: BTreeSet::new(),
             runbook_credit: RunbookCredit::None,
             failed_steps: 0,
             retry_from: self.now + MIN_RETRY_INTERVAL,
             reserve_used_until: Timestamp::ZERO,
-            plan,
+            proposer: proposer_state,
         };
         let has_copied = |step: &Rung| subject.is_datastore_copy(*step) && subject.ledger.has_tried(*step);
-        subject.copies = subject.step_numbers().filter(has_copied).collect();
+        subject.used_copy_steps = subject.step_numbers().filter(has_copied).collect();
         if subject.is_ladder_spent() {
             subject.state = EpisodeState::Held(HeldBy::Ladder);
             subject.reason = StateReason::LadderSpent;
@@ -83,13 +83,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Stores a unit's state. Returns whether the episode now follows a new invocation, in a new round.
-    pub fn set_unit(&mut self, _: Trusted, name: &SubjectName, state: Option<UnitState>) -> bool {
+    pub fn record_unit_state(&mut self, _: TrustedInput, name: &SubjectName, state: Option<UnitState>) -> bool {
         let Some(subject) = self.subjects.get_mut(name) else { return false };
         subject.unit = state;
         let Some(unit) = state else { return false };
 
         subject.crash_loop.record_unit_state(self.now, &unit, subject.policy.exit_zero);
-        if unit.incarnation == subject.episode.incarnation || subject.under_way.is_some() {
+        if unit.incarnation == subject.episode.incarnation || subject.step_under_way.is_some() {
             return false;
         }
 
@@ -97,7 +97,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let is_looping = subject.policy.kind == SubjectKind::Unit && subject.crash_loop.is_looping(self.now);
         subject.verdicts.retain(|_, latest| is_looping && latest.attestation.reason == Reason::AutoRestart);
         subject.episode.incarnation = unit.incarnation;
-        subject.approved = None;
+        subject.approval = None;
         subject.ledger.inactive();
         self.start_round(name);
         true
@@ -106,12 +106,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// The subject, unless it has a step under way.
     fn idle_subject_mut(&mut self, name: &SubjectName) -> Option<&mut SubjectRecord<P>> {
         let subject = self.subject_mut(name);
-        if subject.under_way.is_some() { None } else { Some(subject) }
+        if subject.step_under_way.is_some() { None } else { Some(subject) }
     }
 
     /// Changes the subject's state for a proposer. Does nothing while a step is under way, or if `state` is one that
     /// only such a step may have.
-    pub fn enter_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
+    pub fn propose_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
         if self.idle_subject_mut(name).is_some() && !state.is_committed() {
             self.set_state(name, state, reason);
         }
@@ -125,24 +125,24 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let to = state.name();
         if state == EpisodeState::Healthy {
             // An approval covers only one fault.
-            subject.approved = None;
+            subject.approval = None;
         }
 
         subject.state = state;
         subject.reason = reason;
         if from != to {
-            subject.since = now;
+            subject.state_since = now;
             let episode = subject.episode.id;
             self.emit_event(WardenEvent::StateChanged { subject: name.clone(), from, to, episode, reason });
         }
     }
 
-    pub fn challenged_mut(&mut self, name: &SubjectName) -> Option<&mut RunningChallenge> {
+    pub fn running_challenge_mut(&mut self, name: &SubjectName) -> Option<&mut RunningChallenge> {
         let EpisodeState::Challenged(challenged) = &mut self.subject_mut(name).state else { return None };
         Some(challenged)
     }
 
-    pub fn certified_mut(&mut self, name: &SubjectName) -> Option<&mut CertifiedFault> {
+    pub fn certified_fault_mut(&mut self, name: &SubjectName) -> Option<&mut CertifiedFault> {
         let EpisodeState::Certified(certified) = &mut self.subject_mut(name).state else { return None };
         Some(certified)
     }
@@ -165,7 +165,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         subject.episode.id = id;
         subject.episode.round = Round(0);
         subject.episode.rung = subject.ledger.rung;
-        subject.approved = None;
+        subject.approval = None;
     }
 
     fn next_episode_id(&mut self) -> EpisodeId {
@@ -175,7 +175,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Drops the agents' verdicts, unless the current round is already published. From then on, the verdicts are needed
     /// to reject a late vote.
-    pub fn forget_verdicts(&mut self, name: &SubjectName) {
+    pub fn forget_verdicts_if_unpublished(&mut self, name: &SubjectName) {
         let subject = self.subject_mut(name);
         let is_published = subject.published.as_ref().is_some_and(|(last, _)| last.nonce == subject.episode.nonce);
         if !is_published {
@@ -185,7 +185,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Increases the [`SetEpoch`] counter. Every vote names the counter's value, so this at once invalidates all
     /// earlier HANG and BROKEN votes on personas.
-    pub(super) fn raise_set_epoch(&mut self) {
+    pub(super) fn invalidate_persona_votes(&mut self) {
         self.set_epoch = SetEpoch(self.set_epoch.0 + 1);
         for subject in self.subjects.values_mut() {
             subject.episode.set_epoch = self.set_epoch;
@@ -196,7 +196,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub fn request_votes_on_step(&mut self, name: &SubjectName, step: Rung) {
         let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.episode.rung = step;
-        subject.approved = None;
+        subject.approval = None;
     }
 
     /// Asks for votes on this step, and saves it as the position in the ladder. It may be past the end.
@@ -218,7 +218,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Counts the current step as tried, if it is a page. Any other step counts once it is authorised.
-    pub fn pass_page_step(&mut self, name: &SubjectName) {
+    pub fn mark_page_step_tried(&mut self, name: &SubjectName) {
         let subject = self.subject_mut(name);
         if subject.step(subject.episode.rung).is_some_and(|step| step.action == Action::Page) {
             subject.ledger.try_rung(subject.episode.rung);
@@ -242,6 +242,6 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let envelope = Envelope::seal(&statement, &self.key, &self.codec);
         self.subject_mut(name).published = Some((statement, envelope.clone()));
-        self.out.push(WardenEffect::Publish { subject: name.clone(), episode: envelope });
+        self.effects.push(WardenEffect::Publish { subject: name.clone(), episode: envelope });
     }
 }

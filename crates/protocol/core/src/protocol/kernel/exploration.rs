@@ -17,21 +17,21 @@ impl<C: StatementCodec + Clone, P: Clone> Kernel<C, P> {
             default_limits: self.default_limits.clone(),
             codec: self.codec.clone(),
             agents: self.agents.clone(),
-            nonces: self.nonces.clone(),
+            session_nonces: self.session_nonces.clone(),
             subjects: self.subjects.clone(),
-            node: self.node.clone(),
+            node_ledger: self.node_ledger.clone(),
             holds: self.holds.clone(),
             fleet_hold: self.fleet_hold.clone(),
             runbooks: self.runbooks.clone(),
             journal: self.journal.clone(),
             // The effect buffer is always empty between steps.
-            out: Vec::new(),
+            effects: Vec::new(),
             ..*self
         }
     }
 
-    /// Hashes the state that affects future steps, except the plans. Signatures, chain hashes and display reasons are
-    /// omitted because they only record history. The roster, policy, keys and entropy are constant.
+    /// Hashes the state that affects future steps, except the proposers' own. Signatures, chain hashes and display
+    /// reasons are omitted because they only record history. The roster, policy, keys and entropy are constant.
     pub(in crate::protocol) fn hash_future(&self, into: &mut impl Hasher) {
         let Self {
             key: _,
@@ -44,23 +44,23 @@ impl<C: StatementCodec + Clone, P: Clone> Kernel<C, P> {
             now,
             wall_ms,
             started_at,
-            accumulated_before,
-            stopping,
+            uptime_at_start: accumulated_before,
+            is_stopping: stopping,
             entropy: _,
             nonces_issued,
             episodes_opened,
             sessions_opened,
             set_epoch,
             agents,
-            nonces,
-            heartbeat_news: _,
+            session_nonces: nonces,
+            status_version: _,
             subjects,
-            node,
+            node_ledger: node,
             holds,
             fleet_hold,
             runbooks,
             journal,
-            out: _,
+            effects: _,
         } = self;
 
         (boot, instance, now, wall_ms, started_at, accumulated_before, stopping).hash(into);
@@ -79,14 +79,14 @@ fn hash_journal(journal: &JournalState, into: &mut impl Hasher) {
     let JournalState {
         head,
         damage,
-        unsynced: _,
-        synced: _,
-        boot_record,
+        unsynced_since: _,
+        synced_seq: _,
+        boot_record_seq: boot_record,
         is_booted,
-        accumulated_saved,
-        after_sync,
+        saved_uptime: accumulated_saved,
+        deferred_effects: after_sync,
         known_receipts,
-        known_from,
+        receipts_known_from: known_from,
     } = journal;
 
     (head.seq, damage.is_some(), boot_record, is_booted, accumulated_saved, known_from).hash(into);
@@ -109,18 +109,18 @@ fn hash_subject<P>(subject: &SubjectRecord<P>, into: &mut impl Hasher) {
         votes,
         verdicts,
         ballots,
-        approved,
+        approval: approved,
         state,
-        since,
+        state_since: since,
         reason: _,
-        under_way,
+        step_under_way: under_way,
         ledger,
-        copies,
+        used_copy_steps: copies,
         runbook_credit,
         failed_steps,
         retry_from,
         reserve_used_until,
-        plan: _,
+        proposer: _,
     } = subject;
 
     (name, unit, crash_loop, episode, verdicts, ballots, approved).hash(into);

@@ -1,6 +1,6 @@
 //! Orders, chains and signs the journal's records, and knows which of them are on disk (rules S9 and S10).
 
-use super::{Kernel, ReplyTo, Trusted, WardenAnswer, WardenEffect};
+use super::{Kernel, ReplyTo, TrustedInput, WardenAnswer, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::FaultClass;
@@ -72,36 +72,36 @@ pub struct JournalState {
     /// Why the journal is unusable, if it is.
     pub damage: Option<String>,
     /// When the pending writes last made progress; `None` if no write is pending. Used to detect a hung disk.
-    pub unsynced: Option<Timestamp>,
+    pub unsynced_since: Option<Timestamp>,
     /// The last record that is known to be on disk.
-    pub(super) synced: u64,
+    pub(super) synced_seq: u64,
     /// The position of this instance's BOOT record.
-    pub(super) boot_record: u64,
+    pub(super) boot_record_seq: u64,
     /// Whether that record is on disk.
     pub is_booted: bool,
     /// The uptime, summed over all boots, that was last written.
-    pub(super) accumulated_saved: Duration,
+    pub(super) saved_uptime: Duration,
     /// Deferred effects, each with the position of the record that must be on disk first.
-    pub(super) after_sync: VecDeque<(u64, DeferredEffect)>,
+    pub(super) deferred_effects: VecDeque<(u64, DeferredEffect)>,
     /// The position and digest of each recent receipt, oldest first.
     pub(super) known_receipts: VecDeque<(u64, Digest)>,
     /// The position from which `known_receipts` is complete. Older receipts may be missing from that list.
-    pub(super) known_from: u64,
+    pub(super) receipts_known_from: u64,
 }
 
 impl JournalState {
-    pub(super) fn new(recovered: &RecoveredJournal, accumulated: Duration) -> Self {
+    pub(super) fn new(recovered: &RecoveredJournal, total_uptime: Duration) -> Self {
         Self {
             head: recovered.head,
             damage: recovered.damage.clone(),
-            unsynced: None,
-            synced: 0,
-            boot_record: 0,
+            unsynced_since: None,
+            synced_seq: 0,
+            boot_record_seq: 0,
             is_booted: false,
-            accumulated_saved: accumulated,
-            after_sync: VecDeque::new(),
+            saved_uptime: total_uptime,
+            deferred_effects: VecDeque::new(),
             known_receipts: VecDeque::new(),
-            known_from: 0,
+            receipts_known_from: 0,
         }
     }
 
@@ -133,44 +133,47 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Records that all records up to `head` are on disk, and releases the effects that waited for them.
-    pub fn set_synced(&mut self, _: Trusted, head: JournalHead) {
+    pub fn set_synced(&mut self, _: TrustedInput, head: JournalHead) {
         let journal = &mut self.journal;
-        journal.synced = head.seq;
-        journal.unsynced = (head.seq < journal.head.seq).then_some(self.now);
-        journal.is_booted |= journal.damage.is_none() && head.seq >= journal.boot_record;
+        journal.synced_seq = head.seq;
+        journal.unsynced_since = (head.seq < journal.head.seq).then_some(self.now);
+        journal.is_booted |= journal.damage.is_none() && head.seq >= journal.boot_record_seq;
 
-        let ready = journal.after_sync.partition_point(|(seq, _)| *seq <= head.seq);
-        self.out.extend(journal.after_sync.drain(..ready).map(|(_, deferred)| deferred.into()));
+        let ready = journal.deferred_effects.partition_point(|(seq, _)| *seq <= head.seq);
+        self.effects.extend(journal.deferred_effects.drain(..ready).map(|(_, deferred)| deferred.into()));
     }
 
-    pub(super) fn append_boot(&mut self) {
-        self.journal.boot_record = self.append(Record::Boot { instance: self.instance, boot: self.boot, at: self.now });
+    pub(super) fn append_boot_record(&mut self) {
+        self.journal.boot_record_seq =
+            self.append(Record::Boot { instance: self.instance, boot: self.boot, at: self.now });
     }
 
     /// Appends a record and returns its position. The record is on disk only after [`Self::set_synced`].
     pub(super) fn append(&mut self, record: Record) -> u64 {
-        self.append_extended(Vec::new(), record)
+        self.append_with_extra_fields(Vec::new(), record)
     }
 
-    /// Like [`Self::append`], but starts with `encoded`: extra fields that go before the record's own.
-    pub(super) fn append_extended(&mut self, mut encoded: Vec<u8>, record: Record) -> u64 {
+    /// Chains a record to the journal's head, asks the daemon to write it, and returns its position. `encoded` holds
+    /// extra encoded fields, which go before the record's own.
+    pub(super) fn append_with_extra_fields(&mut self, mut encoded: Vec<u8>, record: Record) -> u64 {
         let previous = self.journal.head.hash;
         let seq = self.journal.head.seq + 1;
         encoded.extend(Codec::<Record>::encode(&self.codec, &record));
         self.journal.head = JournalHead { seq, hash: chain_hash(&previous, seq, &encoded) };
-        self.journal.unsynced.get_or_insert(self.now);
-        self.out.push(WardenEffect::Append { seq, previous, record, encoded });
+        self.journal.unsynced_since.get_or_insert(self.now);
+        self.effects.push(WardenEffect::Append { seq, previous, record, encoded });
         seq
     }
 
     /// Chains a receipt to the last journal record, then signs and appends it. Returns its sequence number.
     pub(super) fn append_receipt(&mut self, receipt: Receipt) -> u64 {
-        self.append_extended_receipt(Vec::new(), receipt)
+        self.append_receipt_with_extra_fields(Vec::new(), receipt)
     }
 
-    /// Like [`Self::append_receipt`], but also signs `payload`: extra encoded fields, such as a runbook entry, that go
-    /// before the receipt's own.
-    pub(super) fn append_extended_receipt(&mut self, mut payload: Vec<u8>, receipt: Receipt) -> u64 {
+    /// Chains, signs and appends a receipt, and returns its position. The receipt is published once it is on disk.
+    /// `payload` holds extra encoded fields, such as a runbook entry, which go before the receipt's own and are signed
+    /// too. An oversized receipt is not appended, and makes the journal unusable.
+    pub(super) fn append_receipt_with_extra_fields(&mut self, mut payload: Vec<u8>, receipt: Receipt) -> u64 {
         let receipt = Receipt { seq: self.journal.head.seq + 1, previous: self.journal.head.hash, ..receipt };
         payload.extend(self.codec.encode(&receipt));
         if payload.len() > Receipt::MAX_BYTES {
@@ -182,10 +185,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let signature = self.codec.sign(&self.key, Domain::Receipt, &payload);
         let envelope = Envelope { domain: Domain::Receipt, payload: payload.into(), signature, key: self.key.public() };
-        self.runbooks.receipts_since += 1;
+        self.runbooks.receipts_since_save += 1;
         self.remember_receipt(&envelope);
         let seq = self.append(Record::Receipt(envelope.clone()));
-        self.journal.after_sync.push_back((seq, DeferredEffect::PublishReceipt(envelope)));
+        self.journal.deferred_effects.push_back((seq, DeferredEffect::PublishReceipt(envelope)));
         seq
     }
 
@@ -228,17 +231,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         recovered.receipts.iter().for_each(|envelope| self.remember_receipt(envelope));
         if recovered.receipts.len() >= RecoveredJournal::RECEIPTS {
             // The recovered list is at its size limit, so older receipts may just have been left out.
-            self.journal.known_from = self.journal.known_receipts.front().map_or(0, |(seq, _)| *seq);
+            self.journal.receipts_known_from = self.journal.known_receipts.front().map_or(0, |(seq, _)| *seq);
         }
     }
 
+    /// Remembers a receipt's position and digest, for detecting a journal rollback. Beyond the limit, the oldest are
+    /// forgotten.
     fn remember_receipt(&mut self, envelope: &Envelope) {
         let Some(receipt) = self.open_own_receipt(envelope) else { return };
         let journal = &mut self.journal;
         journal.known_receipts.push_back((receipt.seq, envelope.digest()));
         while journal.known_receipts.len() > MAX_KNOWN_RECEIPTS {
             let forgotten = journal.known_receipts.pop_front().map_or(0, |(seq, _)| seq);
-            journal.known_from = journal.known_from.max(forgotten.saturating_add(1));
+            journal.receipts_known_from = journal.receipts_known_from.max(forgotten.saturating_add(1));
         }
     }
 
@@ -250,7 +255,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Checks a receipt that an agent saved. A receipt that this warden signed but the journal lacks proves that the
     /// journal was rolled back.
-    pub fn check_for_rollback(&mut self, _: Trusted, envelope: &Envelope) {
+    pub fn check_for_rollback(&mut self, _: TrustedInput, envelope: &Envelope) {
         let Some(receipt) = self.open_own_receipt(envelope) else {
             return self.report_rejection(Rejection::BadReceipt, None);
         };
@@ -265,7 +270,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         // rollback, new records may have taken the lost receipt's sequence number.
         let is_lost = match known {
             Some(known) => known != digest,
-            None => receipt.seq >= self.journal.known_from,
+            None => receipt.seq >= self.journal.receipts_known_from,
         };
         if is_lost {
             let text = format!(

@@ -5,8 +5,8 @@
 //! * an aborted repair changed nothing, so the budget gets that repair back, but the cool-down doubles again;
 //! * time that the subject runs without interruption (*active time*) earns repairs back, up to the budget's capacity.
 //!   Unless the budget is a hard cap, all uptime does;
-//! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
-//!   day;
+//! * a day is 24 h of uptime summed over all boots (`total_uptime`), so neither a reboot nor a clock change starts a
+//!   new day;
 //! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner,
 //!   and the cool-down too unless the budget is a hard cap.
 //!
@@ -73,36 +73,36 @@ pub struct RepairLedger {
     /// The next repair step.
     pub rung: Rung,
     /// Bit mask of the steps tried since the ladder was last reset.
-    tried: u32,
+    tried_steps: u32,
     cool_down: Duration,
     cool_down_from: Duration,
     /// Whether every repair step has failed. Cleared by `zeta-bft release`, or once the subject has recovered.
     pub exhausted: bool,
     /// The start of the current healthy period, which counts towards the next refill of the repair budget. The clock
     /// used is the node's uptime, summed over all boots.
-    active_from: Option<Duration>,
+    refill_period_from: Option<Duration>,
     /// When the subject last became healthy, in node uptime summed over all boots. Once it has stayed healthy for
     /// `ladder_reset`, the ladder returns to its first step.
-    steady_from: Option<Duration>,
+    healthy_since: Option<Duration>,
     /// Whether the budget refills only while the subject is healthy.
     is_hard_cap: bool,
 }
 
 impl RepairLedger {
     /// A ledger with its whole budget available.
-    pub fn full(budget: &BudgetPolicy, accumulated: Duration) -> Self {
+    pub fn full(budget: &BudgetPolicy, total_uptime: Duration) -> Self {
         Self {
             tokens: budget.capacity,
             spent_today: 0,
             retries_today: 0,
-            day_began: accumulated,
+            day_began: total_uptime,
             rung: Rung(0),
-            tried: 0,
+            tried_steps: 0,
             cool_down: Duration::ZERO,
             cool_down_from: Duration::ZERO,
             exhausted: false,
-            active_from: None,
-            steady_from: None,
+            refill_period_from: None,
+            healthy_since: None,
             is_hard_cap: true,
         }
     }
@@ -115,18 +115,18 @@ impl RepairLedger {
             retries_today: 0,
             day_began: entry.day_began,
             rung: entry.rung,
-            tried: entry.tried,
+            tried_steps: entry.tried,
             cool_down: entry.cool_down,
             cool_down_from: entry.cool_down_from,
             exhausted: entry.exhausted,
-            active_from: None,
-            steady_from: None,
+            refill_period_from: None,
+            healthy_since: None,
             is_hard_cap: true,
         }
     }
 
     /// Makes the budget refill with all uptime, so that it is no longer a hard cap.
-    pub(super) fn refill_with_uptime(&mut self) {
+    pub(super) fn lift_hard_cap(&mut self) {
         self.is_hard_cap = false;
     }
 
@@ -136,50 +136,51 @@ impl RepairLedger {
     }
 
     /// The journal entry for this ledger.
-    pub fn entry(&self, subject: Option<SubjectName>, accumulated: Duration) -> LedgerEntry {
+    pub fn entry(&self, subject: Option<SubjectName>, total_uptime: Duration) -> LedgerEntry {
         LedgerEntry {
             subject,
             tokens: self.tokens,
             spent_today: self.spent_today,
             day_began: self.day_began,
-            accumulated,
+            accumulated: total_uptime,
             rung: self.rung,
-            tried: self.tried,
+            tried: self.tried_steps,
             cool_down: self.cool_down,
             cool_down_from: self.cool_down_from,
             exhausted: self.exhausted,
         }
     }
 
-    /// The number of repairs in the current budget day. `accumulated` is the current time, as uptime summed over all
+    /// The number of repairs in the current budget day. `total_uptime` is the current time, as uptime summed over all
     /// boots.
-    pub fn spent_today(&self, accumulated: Duration) -> u32 {
-        if accumulated.saturating_sub(self.day_began) >= DAY { 0 } else { self.spent_today }
+    pub fn spent_today(&self, total_uptime: Duration) -> u32 {
+        if total_uptime.saturating_sub(self.day_began) >= DAY { 0 } else { self.spent_today }
     }
 
     /// The number of today's repairs that count towards `per_day`.
-    pub(crate) fn steps_today(&self, accumulated: Duration) -> u32 {
-        self.spent_today(accumulated).saturating_sub(self.retries_today)
+    pub(crate) fn steps_today(&self, total_uptime: Duration) -> u32 {
+        self.spent_today(total_uptime).saturating_sub(self.retries_today)
     }
 
     /// Checks that the budget and the daily limit allow one more repair.
-    pub fn allows(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+    pub fn allows(&self, budget: &BudgetPolicy, total_uptime: Duration) -> Result<(), BudgetSpent> {
         if self.tokens == 0 {
             return Err(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill });
         }
-        self.check_daily_limit(budget, accumulated)
+        self.check_daily_limit(budget, total_uptime)
     }
 
-    pub(super) fn check_daily_limit(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
-        let spent = self.steps_today(accumulated);
+    pub(super) fn check_daily_limit(&self, budget: &BudgetPolicy, total_uptime: Duration) -> Result<(), BudgetSpent> {
+        let spent = self.steps_today(total_uptime);
         if spent >= budget.per_day {
             return Err(BudgetSpent::Day { spent, per_day: budget.per_day });
         }
         Ok(())
     }
 
-    pub(super) fn check_retry_limit(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
-        let spent = self.spent_today(accumulated);
+    /// Checks that today's repairs, including retries, are below the higher daily limit that applies to a retry.
+    pub(super) fn check_retry_limit(&self, budget: &BudgetPolicy, total_uptime: Duration) -> Result<(), BudgetSpent> {
+        let spent = self.spent_today(total_uptime);
         let per_day = budget.per_day.max(PER_DAY_WITH_RETRIES);
         if spent >= per_day {
             return Err(BudgetSpent::Day { spent, per_day });
@@ -187,8 +188,8 @@ impl RepairLedger {
         Ok(())
     }
 
-    pub(super) fn count_retry(&mut self, accumulated: Duration) {
-        self.count_today(accumulated);
+    pub(super) fn count_retry(&mut self, total_uptime: Duration) {
+        self.count_today(total_uptime);
         self.retries_today += 1;
     }
 
@@ -199,10 +200,10 @@ impl RepairLedger {
     }
 
     /// Takes one repair from the budget and starts a cool-down twice as long as the last.
-    pub fn charge(&mut self, timing: &Timing, accumulated: Duration) {
+    pub fn charge(&mut self, timing: &Timing, total_uptime: Duration) {
         self.spend_repair();
-        self.count_today(accumulated);
-        self.lengthen_cool_down(timing, accumulated);
+        self.count_today(total_uptime);
+        self.lengthen_cool_down(timing, total_uptime);
         self.inactive();
     }
 
@@ -211,8 +212,8 @@ impl RepairLedger {
     }
 
     /// Adds one repair to today's count, after starting a new day if one is due.
-    pub(super) fn count_today(&mut self, accumulated: Duration) {
-        self.begin_day_if_due(accumulated);
+    pub(super) fn count_today(&mut self, total_uptime: Duration) {
+        self.begin_day_if_due(total_uptime);
         self.spent_today = self.spent_today.saturating_add(1);
     }
 
@@ -230,22 +231,22 @@ impl RepairLedger {
     }
 
     /// Starts a cool-down twice as long as the last, without using the budget.
-    pub fn lengthen_cool_down(&mut self, timing: &Timing, accumulated: Duration) {
+    pub fn lengthen_cool_down(&mut self, timing: &Timing, total_uptime: Duration) {
         self.cool_down = if self.cool_down.is_zero() { timing.cool_down } else { self.cool_down * 2 };
         self.cool_down = self.cool_down.min(timing.cool_down_max);
-        self.cool_down_from = accumulated;
+        self.cool_down_from = total_uptime;
     }
 
     /// Doubles the cool-down after an ABORT, because an immediate retry would abort for the same cause. The cool-down
     /// is at least one second, even if cool-downs are disabled.
-    pub fn wait_after_abort(&mut self, timing: &Timing, accumulated: Duration) {
-        self.lengthen_cool_down(timing, accumulated);
+    pub fn wait_after_abort(&mut self, timing: &Timing, total_uptime: Duration) {
+        self.lengthen_cool_down(timing, total_uptime);
         self.cool_down = self.cool_down.max(MIN_COOL_DOWN_AFTER_ABORT);
     }
 
     /// How much of the cool-down is left.
-    pub fn cool_down_left(&self, accumulated: Duration) -> Duration {
-        (self.cool_down_from + self.cool_down).saturating_sub(accumulated)
+    pub fn cool_down_left(&self, total_uptime: Duration) -> Duration {
+        (self.cool_down_from + self.cool_down).saturating_sub(total_uptime)
     }
 
     /// The full length of the current cool-down.
@@ -258,25 +259,25 @@ impl RepairLedger {
         self.cool_down = self.cool_down.min(limit);
     }
 
-    /// Shortens the cool-down to at most `first`, and clears it if that much time has already passed. Returns whether
+    /// Shortens the cool-down to at most `limit`, and clears it if that much time has already passed. Returns whether
     /// the cool-down changed.
-    pub(super) fn renew_cool_down(&mut self, first: Duration, accumulated: Duration) -> bool {
+    pub(super) fn shorten_or_clear_cool_down(&mut self, limit: Duration, total_uptime: Duration) -> bool {
         let before = self.cool_down;
-        self.limit_cool_down(first);
-        if self.cool_down_left(accumulated).is_zero() {
+        self.limit_cool_down(limit);
+        if self.cool_down_left(total_uptime).is_zero() {
             self.cool_down = Duration::ZERO;
         }
         self.cool_down != before
     }
 
     /// Whether the subject has been healthy without interruption for this `time`.
-    pub(crate) fn is_steady_for(&self, time: Duration, accumulated: Duration) -> bool {
-        self.steady_from.is_some_and(|from| accumulated >= from + time)
+    pub(crate) fn is_healthy_for(&self, time: Duration, total_uptime: Duration) -> bool {
+        self.healthy_since.is_some_and(|from| total_uptime >= from + time)
     }
 
-    fn begin_day_if_due(&mut self, accumulated: Duration) {
-        if accumulated.saturating_sub(self.day_began) >= DAY {
-            self.begin_day(accumulated);
+    fn begin_day_if_due(&mut self, total_uptime: Duration) {
+        if total_uptime.saturating_sub(self.day_began) >= DAY {
+            self.begin_day(total_uptime);
         }
     }
 
@@ -284,31 +285,32 @@ impl RepairLedger {
     /// or resetting the ladder, is discarded.
     pub fn inactive(&mut self) {
         if self.is_hard_cap {
-            self.active_from = None;
+            self.refill_period_from = None;
         }
-        self.steady_from = None;
+        self.healthy_since = None;
     }
 
     /// Records that the subject is running and healthy. Enough healthy time adds one repair to its budget or resets its
     /// ladder. Returns true if either happened; the caller must then write the ledger to the journal.
-    pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, accumulated: Duration) -> bool {
-        let steady_from = *self.steady_from.get_or_insert(accumulated);
-        let mut earned = self.refill_if_due(budget, accumulated);
-        if self.needs_reset() && accumulated.saturating_sub(steady_from) >= timing.ladder_reset {
+    pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, total_uptime: Duration) -> bool {
+        let steady_from = *self.healthy_since.get_or_insert(total_uptime);
+        let mut earned = self.refill_if_due(budget, total_uptime);
+        if self.needs_reset() && total_uptime.saturating_sub(steady_from) >= timing.ladder_reset {
             self.reset_ladder();
             earned = true;
         }
         earned
     }
 
-    /// Adds one repair to the budget if it is due. Returns whether it was.
-    pub(super) fn refill_if_due(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
-        let from = *self.active_from.get_or_insert(accumulated);
+    /// Adds one repair to the budget if a whole refill period has passed, and returns whether it did. Time does not
+    /// count while the budget is full.
+    pub(super) fn refill_if_due(&mut self, budget: &BudgetPolicy, total_uptime: Duration) -> bool {
+        let from = *self.refill_period_from.get_or_insert(total_uptime);
         if self.tokens >= budget.capacity {
-            self.active_from = Some(accumulated);
-        } else if accumulated.saturating_sub(from) >= budget.refill {
+            self.refill_period_from = Some(total_uptime);
+        } else if total_uptime.saturating_sub(from) >= budget.refill {
             self.tokens += 1;
-            self.active_from = Some(from + budget.refill);
+            self.refill_period_from = Some(from + budget.refill);
             return true;
         }
         false
@@ -320,12 +322,12 @@ impl RepairLedger {
         if self.tokens >= budget.capacity {
             return None;
         }
-        Some(self.active_from? + budget.refill)
+        Some(self.refill_period_from? + budget.refill)
     }
 
     /// When the next budget refill or ladder reset is due, measured as uptime summed over all boots.
     pub fn earns_at(&self, budget: &BudgetPolicy, timing: &Timing) -> Option<Duration> {
-        let reset = match self.steady_from {
+        let reset = match self.healthy_since {
             Some(from) if self.needs_reset() => Some(from + timing.ladder_reset),
             _ => None,
         };
@@ -334,7 +336,7 @@ impl RepairLedger {
 
     /// Whether a ladder reset would change anything.
     fn needs_reset(&self) -> bool {
-        self.rung != Rung(0) || self.tried != 0 || !self.cool_down.is_zero() || self.exhausted
+        self.rung != Rung(0) || self.tried_steps != 0 || !self.cool_down.is_zero() || self.exhausted
     }
 
     /// Returns to the first repair step and clears the cool-down.
@@ -346,48 +348,48 @@ impl RepairLedger {
     /// Returns to the first repair step, and keeps the cool-down.
     pub(super) fn reset_steps(&mut self) {
         self.rung = Rung(0);
-        self.tried = 0;
+        self.tried_steps = 0;
         self.exhausted = false;
     }
 
-    pub(crate) fn has_tried_any(&self) -> bool {
-        self.tried != 0
+    pub(crate) fn has_tried_any_step(&self) -> bool {
+        self.tried_steps != 0
     }
 
     /// Marks a repair step as tried.
     pub fn try_rung(&mut self, rung: Rung) {
-        self.tried |= 1_u32.checked_shl(rung.0).unwrap_or_default();
+        self.tried_steps |= 1_u32.checked_shl(rung.0).unwrap_or_default();
     }
 
     /// Marks a repair step as untried again, because it was cancelled before it changed anything.
     pub fn untry_rung(&mut self, rung: Rung) {
-        self.tried &= !1_u32.checked_shl(rung.0).unwrap_or_default();
+        self.tried_steps &= !1_u32.checked_shl(rung.0).unwrap_or_default();
     }
 
     /// Whether a step was tried since the ladder was last reset.
     pub fn has_tried(&self, rung: Rung) -> bool {
-        1_u32.checked_shl(rung.0).is_some_and(|bit| self.tried & bit != 0)
+        1_u32.checked_shl(rung.0).is_some_and(|bit| self.tried_steps & bit != 0)
     }
 
     /// Applies `zeta-bft release`: returns to the first repair step, resets the daily count, and ensures that the
     /// budget has at least one repair.
-    pub fn release(&mut self, accumulated: Duration) {
+    pub fn release(&mut self, total_uptime: Duration) {
         self.reset_ladder();
         self.tokens = self.tokens.max(1);
-        self.begin_day(accumulated);
+        self.begin_day(total_uptime);
     }
 
     /// Like [`Self::release`], but keeps the position in the ladder. Once the budget is spent, each release allows only
     /// one more repair. If it also reset the ladder, that repair would always be the first step.
-    pub(super) fn release_budget(&mut self, accumulated: Duration) {
-        let position = (self.rung, self.tried);
-        self.release(accumulated);
-        (self.rung, self.tried) = position;
+    pub(super) fn release_keeping_ladder(&mut self, total_uptime: Duration) {
+        let position = (self.rung, self.tried_steps);
+        self.release(total_uptime);
+        (self.rung, self.tried_steps) = position;
     }
 
-    /// Resets the count for the daily repair limit, and starts the next day at `accumulated`.
-    pub fn begin_day(&mut self, accumulated: Duration) {
-        self.day_began = accumulated;
+    /// Resets the count for the daily repair limit, and starts the next day at `total_uptime`.
+    pub fn begin_day(&mut self, total_uptime: Duration) {
+        self.day_began = total_uptime;
         self.spent_today = 0;
         self.retries_today = 0;
     }

@@ -3,7 +3,7 @@
 //! Each command is written to the journal with its user and reason. A hold that would shorten an existing hold is
 //! neither applied nor written.
 
-use super::{Kernel, PlacedHold, RecoveredJournal, SubjectRecord, Trusted};
+use super::{Kernel, PlacedHold, RecoveredJournal, SubjectRecord, TrustedInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{EpisodeState, GrantedApproval};
 use crate::protocol::evidence::FaultClass;
@@ -22,26 +22,26 @@ pub const SAME_FAULT_WINDOW: Duration = Duration::from_secs(600);
 /// A hold that has not been released.
 #[derive(Clone, Debug, Hash)]
 pub struct Hold {
-    pub by: HoldOwner,
+    pub owner: HoldOwner,
     pub reason: String,
     /// The end time shown to the operator, in seconds of Unix time; `None` means until released.
     pub until: Option<u64>,
     /// When the hold ends, on `CLOCK_BOOTTIME`. That clock is used because the wall clock may be changed during the
     /// hold.
-    pub ends: Option<Timestamp>,
+    pub ends_at: Option<Timestamp>,
     /// Whether the hold was restored from the journal or set by the fleet. Such a hold also ends when the wall clock
     /// reaches `until`, because only that clock counts the time that the node was off. The clock is read at every
     /// check, not just at start-up, because a node without a battery-backed clock has the wrong time for a while after
     /// boot.
-    recovered: bool,
+    ends_by_wall_clock: bool,
 }
 
 impl Hold {
     /// Whether the hold still applies. `wall_ms` is Unix time in milliseconds.
     pub fn is_in_force(&self, now: Timestamp, wall_ms: u64) -> bool {
-        let has_ended = self.ends.is_some_and(|ends| now >= ends);
+        let has_ended = self.ends_at.is_some_and(|ends| now >= ends);
         let is_past_until = self.until.is_some_and(|until| time_until(until, wall_ms).is_zero());
-        let has_ended_by_wall_clock = self.recovered && is_past_until;
+        let has_ended_by_wall_clock = self.ends_by_wall_clock && is_past_until;
 
         !has_ended && !has_ended_by_wall_clock
     }
@@ -63,8 +63,13 @@ pub(super) fn recover_holds(
             let requested = time_until(until, placed.saturating_mul(1000));
             now + time_until(until, wall_ms).min(requested)
         });
-        let hold =
-            Hold { by: HoldOwner::User { uid: *uid }, reason: reason.clone(), until: *until, ends, recovered: true };
+        let hold = Hold {
+            owner: HoldOwner::User { uid: *uid },
+            reason: reason.clone(),
+            until: *until,
+            ends_at: ends,
+            ends_by_wall_clock: true,
+        };
         (subject.clone(), hold)
     });
     holds.collect()
@@ -102,6 +107,7 @@ impl ReleaseProof {
         self.0.as_ref()
     }
 
+    /// Whether the release applies to the subject `name`.
     pub fn covers(&self, name: &SubjectName) -> bool {
         self.subject().is_none_or(|released| released == name)
     }
@@ -121,11 +127,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Like [`Self::hold_on`], but ignores the fleet hold. The fleet hold is unsigned, so it may pause repairs but must
     /// not silence pages.
     pub fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
-        self.exact_hold(Some(name)).or_else(|| self.exact_hold(None))
+        self.hold_on_exactly(Some(name)).or_else(|| self.hold_on_exactly(None))
     }
 
     /// The hold on exactly this subject, or on all if that is `None`.
-    pub fn exact_hold(&self, subject: Option<&SubjectName>) -> Option<&Hold> {
+    pub fn hold_on_exactly(&self, subject: Option<&SubjectName>) -> Option<&Hold> {
         self.holds.get(&subject.cloned()).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
@@ -133,21 +139,22 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.fleet_hold.as_ref().filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
-    pub fn set_fleet_hold(&mut self, _: Trusted, hold: Option<FleetHold>) {
+    pub fn set_fleet_hold(&mut self, _: TrustedInput, hold: Option<FleetHold>) {
         self.fleet_hold = hold.map(|FleetHold { reason, until }| Hold {
-            by: HoldOwner::Fleet,
+            owner: HoldOwner::Fleet,
             reason,
             until,
-            ends: None,
-            recovered: true,
+            ends_at: None,
+            ends_by_wall_clock: true,
         });
     }
 
-    /// Journals and applies a command. The journal must be usable.
-    pub fn apply_order(&mut self, _: Trusted, uid: u32, order: OperatorOrder, reason: String) -> AppliedOrder {
+    /// Journals and applies an operator's command. A hold is ignored if the existing one lasts longer. The journal must
+    /// be usable.
+    pub fn apply_order(&mut self, _: TrustedInput, uid: u32, order: OperatorOrder, reason: String) -> AppliedOrder {
         if let OperatorOrder::Hold { subject, until: Some(until) } = &order
-            && let Some(existing) = self.exact_hold(subject.as_ref())
-            && self.outlasts(existing, *until)
+            && let Some(existing) = self.hold_on_exactly(subject.as_ref())
+            && self.hold_outlasts(existing, *until)
         {
             return AppliedOrder::AlreadyHeld(subject.clone(), existing.clone());
         }
@@ -161,22 +168,22 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 AppliedOrder::Held(subject)
             }
             OperatorOrder::Release { subject } => {
-                let ended = self.exact_hold(subject.as_ref()).cloned();
+                let ended = self.hold_on_exactly(subject.as_ref()).cloned();
                 AppliedOrder::Released(self.release_hold(subject), ended)
             }
-            OperatorOrder::Approve { episode } => AppliedOrder::Approved(episode, self.approve(episode)),
+            OperatorOrder::Approve { episode } => AppliedOrder::Approved(episode, self.grant_approval(episode)),
             OperatorOrder::Readmit { persona } => {
                 if let Some(agent) = self.agents.get_mut(&persona) {
                     agent.readmit(forgiveness.unwrap_or_default());
                 }
-                self.raise_set_epoch();
+                self.invalidate_persona_votes();
                 AppliedOrder::Readmitted(persona)
             }
         }
     }
 
     /// Journals that the operator lets a repair run without a fleet slot.
-    pub fn record_override(&mut self, _: Trusted, uid: u32, episode: EpisodeId, reason: &str) {
+    pub fn record_fleet_override(&mut self, _: TrustedInput, uid: u32, episode: EpisodeId, reason: &str) {
         self.append_order(uid, OperatorOrder::Approve { episode }, format!("fleet override: {reason}"), None);
     }
 
@@ -185,13 +192,16 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Whether `hold` will still be in force at `until`, in seconds of Unix time.
-    fn outlasts(&self, hold: &Hold, until: u64) -> bool {
+    fn hold_outlasts(&self, hold: &Hold, until: u64) -> bool {
         hold.is_in_force(self.now + time_until(until, self.wall_ms), until.saturating_mul(1000))
     }
 
     fn place_hold(&mut self, uid: u32, subject: Option<SubjectName>, until: Option<u64>, reason: String) {
         let ends = until.map(|until| self.now + time_until(until, self.wall_ms));
-        self.holds.insert(subject, Hold { by: HoldOwner::User { uid }, reason, until, ends, recovered: false });
+        self.holds.insert(
+            subject,
+            Hold { owner: HoldOwner::User { uid }, reason, until, ends_at: ends, ends_by_wall_clock: false },
+        );
     }
 
     /// Places a hold in root's name, unless the subject has one without an end.
@@ -209,37 +219,38 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.holds.remove(&subject);
         if subject.is_none() {
             self.runbooks.saved.preventive_runs = PreventiveRuns::default();
-            self.node.begin_day(self.total_uptime());
+            self.node_ledger.begin_day(self.total_uptime());
             self.append_ledger(None);
         }
         ReleaseProof(subject)
     }
 
     /// Applies a release to one subject's budget. If its repairs were paused, for the reason `paused_by`, it gets at
-    /// least one more repair.
+    /// least one more repair, and returns to its first step unless only the budget was spent. If they were not, a
+    /// release of all subjects resets its daily count, and any other release does nothing.
     pub fn release_budget(&mut self, release: &ReleaseProof, name: &SubjectName, paused_by: Option<HeldBy>) {
-        let accumulated = self.total_uptime();
+        let total_uptime = self.total_uptime();
         let subject = self.subject_mut(name);
         if !release.covers(name) {
             return;
         }
 
         match paused_by {
-            Some(HeldBy::Budget) => subject.ledger.release_budget(accumulated),
+            Some(HeldBy::Budget) => subject.ledger.release_keeping_ladder(total_uptime),
             Some(_) => {
                 subject.note_failed_steps();
-                subject.ledger.release(accumulated);
+                subject.ledger.release(total_uptime);
             }
-            None if release.subject().is_none() => subject.ledger.begin_day(accumulated),
+            None if release.subject().is_none() => subject.ledger.begin_day(total_uptime),
             None => return,
         }
 
-        subject.copies.retain(|step| subject.ledger.has_tried(*step));
+        subject.used_copy_steps.retain(|step| subject.ledger.has_tried(*step));
         self.append_ledger(Some(name));
     }
 
     /// The subject that awaits approval in this episode, and the fault for which it does.
-    pub fn awaiting_approval(&self, episode: EpisodeId) -> Option<(&SubjectRecord<P>, FaultClass)> {
+    pub fn subject_awaiting_approval(&self, episode: EpisodeId) -> Option<(&SubjectRecord<P>, FaultClass)> {
         self.subjects.values().find_map(|subject| match subject.state {
             EpisodeState::AwaitingApproval { class, .. } if subject.episode.id == episode => Some((subject, class)),
             _ => None,
@@ -248,15 +259,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Stores the operator's approval of the step that waits in this episode. Returns its subject, or `None` if no step
     /// waits.
-    fn approve(&mut self, episode: EpisodeId) -> Option<SubjectName> {
-        let (subject, class) = self.awaiting_approval(episode)?;
+    fn grant_approval(&mut self, episode: EpisodeId) -> Option<SubjectName> {
+        let (subject, class) = self.subject_awaiting_approval(episode)?;
         let name = subject.name.clone();
         // If the hung process has exited in the meantime, apply the approval to the crash.
         let class = if self.has_crashed(subject) { FaultClass::Crash } else { class };
         let rung = subject.episode.rung;
         let until = self.now + self.cool_down_left(subject) + SAME_FAULT_WINDOW;
 
-        self.subject_mut(&name).approved = Some(GrantedApproval { class, rung, until });
+        self.subject_mut(&name).approval = Some(GrantedApproval { class, rung, until });
         // Discard the votes from before the approval. Agents that still see the fault will vote again.
         self.start_round(&name);
         Some(name)
@@ -264,7 +275,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether the operator approved the current step for this fault.
     pub fn is_approved(&self, subject: &SubjectRecord<P>, class: FaultClass) -> bool {
-        let Some(approved) = subject.approved else { return false };
+        let Some(approved) = subject.approval else { return false };
         approved.class == class && approved.rung == subject.episode.rung && self.now < approved.until
     }
 
@@ -273,14 +284,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub fn extend_approvals(&mut self) {
         let approval_to_extend = |subject: &SubjectRecord<P>| {
             subject
-                .approved
+                .approval
                 .filter(|approved| self.now < approved.until && self.quorum_reports_down(subject, approved.class))
         };
         let extended: Vec<_> = self.subjects.values().map(approval_to_extend).collect();
 
         for (subject, extended) in self.subjects.values_mut().zip(extended) {
             if let Some(approved) = extended {
-                subject.approved =
+                subject.approval =
                     Some(GrantedApproval { until: approved.until.max(self.now + SAME_FAULT_WINDOW), ..approved });
             }
         }

@@ -4,7 +4,7 @@
 //! S9). A step that a restart of the warden has interrupted is never run again.
 
 use super::journal::truncate_detail;
-use super::{CommandEnd, Kernel, Refusal, StepKind, SubjectRecord, Trusted, WardenEvent};
+use super::{Kernel, Refusal, RunbookCommandEnd, StepKind, SubjectRecord, TrustedInput, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{ActionPhase, Attempt, EpisodeState, RunningAction};
 use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
@@ -54,7 +54,7 @@ pub struct NextRound {
     pub attempt: Attempt,
     pub class: FaultClass,
     /// Why the step did not run, or `None` if it ran.
-    pub not_run: Option<StateReason>,
+    pub not_run_reason: Option<StateReason>,
     /// The invocation that the episode followed until now, if the unit has a new one.
     pub replaced_run: Option<Incarnation>,
 }
@@ -64,7 +64,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// `attempt` is a ladder step that is being executed.
     pub fn handle_step_result(
         &mut self,
-        _: Trusted,
+        _: TrustedInput,
         attempt: Attempt,
         result: &Result<(), ActionError>,
         output: &str,
@@ -78,7 +78,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
             Err(ActionError::Failed(text)) => self.end_step(name, ActionOutcome::Failed, text),
             Ok(()) => {
-                self.acting_mut(name)?.output = Some(output.to_owned());
+                self.running_action_mut(name)?.output = Some(output.to_owned());
                 self.end_step_if_complete(name)
             }
         }
@@ -86,7 +86,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Ends a ladder step as unconfirmed, because its result was lost. The action may or may not have run, and is not
     /// repeated.
-    pub fn handle_lost_step_result(&mut self, _: Trusted, attempt: Attempt, why: &str) -> Option<StepEnd> {
+    pub fn handle_lost_step_result(&mut self, _: TrustedInput, attempt: Attempt, why: &str) -> Option<StepEnd> {
         let name = &self.find_acting_subject(attempt, &ActionPhase::Executing)?.0.name.clone();
         self.end_step(name, ActionOutcome::Unconfirmed, why)
     }
@@ -107,7 +107,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return None;
         };
         let action = &subject.step(attempt.rung)?.action;
-        let printed = output.clone().unwrap_or_default();
+        let output_text = output.clone().unwrap_or_default();
 
         // Count the start as failed only if the unit is down and has no pending job. A unit can look down during a
         // successful start, because systemd announces the new invocation before the process runs, and the executor's
@@ -115,13 +115,18 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let stays_down =
             |unit: &UnitState| matches!(unit.activity, Activity::Failed | Activity::Inactive) && !unit.job_pending;
         let restarted_unit = subject.unit.filter(|unit| unit.incarnation != *incarnation);
-        let (outcome, detail) = match restarted_unit {
-            _ if !action.starts_anew(*class) => (ActionOutcome::Ok, printed),
-            Some(unit) if unit.activity == Activity::Active => (ActionOutcome::Ok, printed),
-            Some(unit) if stays_down(&unit) && output.is_some() => {
-                (ActionOutcome::Failed, format!("{}\n{printed}", start_failure_text(&unit)).trim_end().to_owned())
+        let (outcome, detail) = if action.starts_anew(*class) {
+            match restarted_unit {
+                Some(unit) if unit.activity == Activity::Active => (ActionOutcome::Ok, output_text),
+                Some(unit) if stays_down(&unit) && output.is_some() => {
+                    let detail = format!("{}\n{output_text}", start_failure_text(&unit));
+                    (ActionOutcome::Failed, detail.trim_end().to_owned())
+                }
+                _ => return None,
             }
-            _ => return None,
+        } else {
+            // The action does not restart the unit, so there is no new invocation to wait for.
+            (ActionOutcome::Ok, output_text)
         };
 
         let awaits_reply = output.is_none() && !action.kind().is_restart();
@@ -153,7 +158,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    /// Handles a step that has missed its deadline, or that an earlier warden began.
+    /// Ends a step that has missed its deadline, or that an earlier warden began, and returns its end. While systemd
+    /// may still be running the step's job, extends the deadline instead, up to [`MAX_JOB_WAIT`].
     pub fn handle_overdue_step(&mut self, name: &SubjectName) -> Option<StepEnd> {
         let subject = &self.subjects[name];
         if !self.is_step_overdue(subject) {
@@ -164,7 +170,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if acting.phase == ActionPhase::Rereading {
             self.abort_step(name, Refusal::TooLate, Refusal::TooLate.as_str())
         } else if subject.may_have_systemd_job() && self.now < acting.certified_at + MAX_JOB_WAIT {
-            self.acting_mut(name)?.deadline = self.now + self.policy.timing.act_timeout;
+            self.running_action_mut(name)?.deadline = self.now + self.policy.timing.act_timeout;
             None
         } else if subject.unit.is_none() {
             self.end_step(name, ActionOutcome::Unconfirmed, "no result in time, and the unit's state is unknown")
@@ -177,15 +183,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Appends OUTCOME for the subject's running step, and uses up any approval of it.
     fn end_step(&mut self, name: &SubjectName, outcome: ActionOutcome, detail: &str) -> Option<StepEnd> {
-        let acting = self.acting_mut(name)?.clone();
+        let acting = self.running_action_mut(name)?.clone();
         let subject = self.subject_mut(name);
-        subject.approved = None;
+        subject.approval = None;
 
         let after = subject.unit.map(|unit| unit.incarnation);
         let blank = self.blank_receipt(name, ReceiptKind::Outcome, acting.attempt, acting.class, acting.incarnation);
         let action = blank.action;
         let record = self.append_end_receipt(acting.intent, outcome, detail, Receipt { after, ..blank });
-        self.acting_mut(name)?.phase = ActionPhase::Closing { record, aborted: false };
+        self.running_action_mut(name)?.phase = ActionPhase::Closing { record, aborted: false };
 
         let took = self.now.saturating_since(acting.certified_at);
         self.emit_event(WardenEvent::Repaired {
@@ -201,13 +207,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Refunds the subject's running step, which has changed nothing, and appends ABORT.
     pub(super) fn abort_step(&mut self, name: &SubjectName, why: Refusal, detail: &str) -> Option<StepEnd> {
-        let acting = self.acting_mut(name)?.clone();
-        self.refund_step(name, self.subjects[name].under_way?, &acting);
+        let acting = self.running_action_mut(name)?.clone();
+        self.refund_step(name, self.subjects[name].step_under_way?, &acting);
 
         let blank = self.blank_receipt(name, ReceiptKind::Abort, acting.attempt, acting.class, acting.incarnation);
         let action = blank.action;
         let record = self.append_end_receipt(acting.intent, ActionOutcome::Aborted, detail, blank);
-        self.acting_mut(name)?.phase = ActionPhase::Closing { record, aborted: true };
+        self.running_action_mut(name)?.phase = ActionPhase::Closing { record, aborted: true };
 
         self.emit_event(WardenEvent::Refused { subject: name.clone(), reason: why.as_str() });
         let ending = StepEnding::Aborted(why);
@@ -234,11 +240,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
             _ => return None,
         };
-        if record > self.journal.synced {
+        if record > self.journal.synced_seq {
             return None;
         }
 
-        let kind = self.subject_mut(name).under_way.take()?;
+        let kind = self.subject_mut(name).step_under_way.take()?;
         if kind == StepKind::Retry && not_run.is_none() {
             self.delay_next_retry(name);
         }
@@ -252,14 +258,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             replaced_run = Some(subject.episode.incarnation);
             subject.episode.incarnation = unit.incarnation;
             subject.verdicts.clear();
-            subject.approved = None;
+            subject.approval = None;
         }
-        Some(NextRound { attempt, class, not_run, replaced_run })
+        Some(NextRound { attempt, class, not_run_reason: not_run, replaced_run })
     }
 
     /// Appends a second OUTCOME, which says that no quorum could tell whether the step helped. Does nothing unless the
     /// subject is in the state `Unconfirmed`.
-    pub fn record_unconfirmed(&mut self, name: &SubjectName) {
+    pub fn record_unconfirmed_outcome(&mut self, name: &SubjectName) {
         if let EpisodeState::Unconfirmed { attempt, class, incarnation, .. } = self.subjects[name].state
             && self.journal.is_usable()
         {
@@ -273,7 +279,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Takes over an INTENT that the last warden left without an outcome. A runbook's command ends at once.
-    pub(super) fn recover_open_intent(&mut self, open: &OpenIntent) -> Option<CommandEnd> {
+    pub(super) fn recover_open_intent(&mut self, open: &OpenIntent) -> Option<RunbookCommandEnd> {
         let Some(receipt) = self.open_own_receipt(&open.receipt) else {
             let damage = format!("the INTENT at record {} is not signed by this warden's key", open.seq);
             self.journal.damage = Some(damage);
@@ -287,7 +293,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let attempt = Attempt { episode, rung, round };
         let until = self.now + self.policy.timing.act_timeout;
         if let Some(subject) = self.subjects.get_mut(name) {
-            subject.under_way = Some(StepKind::Ladder);
+            subject.step_under_way = Some(StepKind::Ladder);
             subject.reason = StateReason::WardenRestarted;
             subject.state =
                 EpisodeState::Reconciling { intent: open.seq, attempt, before, class, action, until, closing: None };
@@ -299,7 +305,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         None
     }
 
-    /// Records whether a step that began before the warden restarted was carried out.
+    /// Appends the OUTCOME of a step that began before the warden restarted. The step is inferred to have run if the
+    /// unit has a new invocation, and is otherwise abandoned.
     fn reconcile_step(&mut self, name: &SubjectName) -> Option<StepEnd> {
         let subject = self.subject_mut(name);
         let EpisodeState::Reconciling { intent, attempt, before, class, action, .. } = subject.state else {
@@ -310,7 +317,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         if outcome == ActionOutcome::Abandoned && action.starts_anew(class) {
             // The unit has not restarted, so the step did not happen.
-            subject.copies.remove(&attempt.rung);
+            subject.used_copy_steps.remove(&attempt.rung);
             self.mark_steps_untried(name, &[attempt.rung]);
         }
 
@@ -332,8 +339,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
 /// Why a unit is down again right after its restart.
 fn start_failure_text(unit: &UnitState) -> String {
+    if unit.stop_requested {
+        return "the unit was stopped right after the restart".to_owned();
+    }
+
     match unit.last_exit {
-        _ if unit.stop_requested => "the unit was stopped right after the restart".to_owned(),
         LastExit::Code(status) => format!("the new process exited with status {status}"),
         LastExit::Signal(signal) => format!("the new process was killed by signal {signal}"),
         LastExit::StartLimit => "the unit hit its start limit".to_owned(),

@@ -23,12 +23,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The vendors that may vote on a repair of this subject.
-    pub fn voters_on<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
+    pub fn eligible_voters<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
         EligibleVendors::except(&self.roster, subject.policy.excluded_vendor())
     }
 
     /// All vendors but the subject's own. A vendor's model is never asked about that vendor's subjects.
-    pub fn other_vendors<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
+    pub fn vendors_except_own<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
         EligibleVendors::except(&self.roster, subject.policy.vendor.as_ref())
     }
 
@@ -38,7 +38,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The votes for `class` that count now.
-    pub fn tally<'a>(&self, subject: &'a SubjectRecord<P>, class: FaultClass) -> VoteTally<'a> {
+    pub fn tally_votes<'a>(&self, subject: &'a SubjectRecord<P>, class: FaultClass) -> VoteTally<'a> {
         subject.votes.tally(self.now, class, subject.vote_criteria(self.vote_ttl(subject, class)))
     }
 
@@ -50,7 +50,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     pub fn has_quorum_of_votes(&self, subject: &SubjectRecord<P>, class: FaultClass) -> bool {
-        self.tally(subject, class).is_quorum(&self.roster)
+        self.tally_votes(subject, class).is_quorum(&self.roster)
     }
 
     /// How long an agent's verdict counts after it arrives.
@@ -75,13 +75,17 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Counts the vendors whose latest verdict passes `test`. A verdict authorises nothing, so none is excluded.
-    pub fn count_reports(&self, subject: &SubjectRecord<P>, test: impl Fn(&Attestation) -> bool) -> VendorCount {
+    pub fn count_reporting_vendors(
+        &self,
+        subject: &SubjectRecord<P>,
+        test: impl Fn(&Attestation) -> bool,
+    ) -> VendorCount {
         self.all_voters().count(self.reporting_vendors(subject, test))
     }
 
     /// Whether the latest verdicts of at least q vendors pass `test`.
     pub fn quorum_reports(&self, subject: &SubjectRecord<P>, test: impl Fn(&Attestation) -> bool) -> bool {
-        self.count_reports(subject, test).is_quorum()
+        self.count_reporting_vendors(subject, test).is_quorum()
     }
 
     pub fn quorum_reports_down(&self, subject: &SubjectRecord<P>, class: FaultClass) -> bool {

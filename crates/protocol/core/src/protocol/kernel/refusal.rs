@@ -120,8 +120,8 @@ impl From<BudgetSpent> for StateReason {
 }
 
 impl From<SilenceExcuse> for Refusal {
-    fn from(kept: SilenceExcuse) -> Self {
-        match kept {
+    fn from(excuse: SilenceExcuse) -> Self {
+        match excuse {
             SilenceExcuse::Starved => Self::Starved,
             SilenceExcuse::Blocked => Self::Blocked,
             SilenceExcuse::Traced => Self::Traced,

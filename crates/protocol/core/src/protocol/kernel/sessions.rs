@@ -4,7 +4,7 @@
 //! operating system and systemd. The request must be signed by the persona's key, over a nonce issued to that process.
 //! A new session ends the previous one.
 
-use super::{Kernel, RecoveredJournal, ReplyTo, Trusted, WardenAnswer, WardenEvent};
+use super::{Kernel, RecoveredJournal, ReplyTo, TrustedInput, WardenAnswer, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::equivocation::{ProvenEquivocation, StatementWindow};
 use crate::protocol::record::Forgiveness;
@@ -48,19 +48,19 @@ pub struct AgentRecord {
     /// Sequence number of the agent's latest heartbeat in this session.
     pub(super) heartbeat_seq: u64,
     /// The agent's own slowness score, from its latest heartbeat.
-    pub health: u32,
+    pub overload_score: u32,
     /// Whether the agent's latest statement named the warden's roster and policy. `None` before its first statement.
     pub policy_matches: Option<bool>,
     /// Digests from this agent's heartbeats, of peers' statements that the warden has not received yet. When such a
     /// statement arrives, the warden compares it with the digest to detect equivocation.
-    pub(super) unseen: VecDeque<Head>,
+    pub(super) unseen_heads: VecDeque<Head>,
     /// Whether the agent was proven to equivocate and has not been readmitted.
-    pub quarantined: bool,
+    pub is_quarantined: bool,
     /// Session keys that are banned from opening a session, because they were used to equivocate. The list only grows
     /// until the operator readmits the agent, since dropping a key would lift its ban.
-    pub(super) burnt: Vec<PublicKey>,
+    pub(super) banned_keys: Vec<PublicKey>,
     /// The equivocations that were forgiven when the operator last readmitted this agent.
-    forgiven: Forgiveness,
+    forgiveness: Forgiveness,
     /// The session keys in use since the operator last readmitted this agent, newest last. A readmission forgives
     /// equivocations in earlier sessions, but not those signed with these keys. Otherwise a faulty agent could reuse an
     /// old key, and pass off a new equivocation as part of a forgiven session.
@@ -80,12 +80,12 @@ impl AgentRecord {
             window,
             heartbeat_at,
             heartbeat_seq,
-            health,
+            overload_score: health,
             policy_matches,
-            unseen,
-            quarantined,
-            burnt,
-            forgiven,
+            unseen_heads: unseen,
+            is_quarantined: quarantined,
+            banned_keys: burnt,
+            forgiveness: forgiven,
             voting_keys,
         } = self;
         (vendor, heartbeat_at, heartbeat_seq, health, policy_matches, unseen).hash(into);
@@ -98,29 +98,33 @@ impl AgentRecord {
     /// Ends the quarantine. If the agent's session still uses a key that equivocated, the session is closed, and the
     /// agent must restart to get a new key.
     pub(super) fn readmit(&mut self, forgiven: Forgiveness) {
-        self.quarantined = false;
-        self.forgiven = forgiven;
+        // `forgiven.answered` is the key that may go on voting, and `forgiven.burnt` is the key that stays banned.
+        self.is_quarantined = false;
+        self.forgiveness = forgiven;
         self.voting_keys = forgiven.answered.into_iter().collect();
-        if self.session().is_some_and(|session| self.burnt.contains(&session.session_key)) {
+        if self.session().is_some_and(|session| self.banned_keys.contains(&session.session_key)) {
             self.window = None;
             self.heartbeat_at = None;
         }
-        self.burnt = forgiven.burnt.into_iter().collect();
+        self.banned_keys = forgiven.burnt.into_iter().collect();
     }
 
     /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions numbered below `next`. If the
     /// agent's current key is not banned, it can keep voting, so equivocations with that key are not forgiven.
     pub(super) fn forgiveness_before(&self, next: SessionIncarnation) -> Forgiveness {
         match self.session().map(|session| session.session_key) {
-            Some(key) if self.burnt.contains(&key) => Forgiveness { before: next, burnt: Some(key), answered: None },
-            current_key => Forgiveness { before: next, burnt: self.burnt.last().copied(), answered: current_key },
+            Some(key) if self.banned_keys.contains(&key) => {
+                Forgiveness { before: next, burnt: Some(key), answered: None }
+            }
+            current_key => Forgiveness { before: next, burnt: self.banned_keys.last().copied(), answered: current_key },
         }
     }
 
     /// Whether to ignore this equivocation, because the operator forgave it or its key is already banned.
     pub(super) fn ignores_equivocation(&self, proven: &ProvenEquivocation) -> bool {
-        let is_forgiven = proven.incarnation < self.forgiven.before && !self.voting_keys.contains(&proven.session_key);
-        self.burnt.contains(&proven.session_key) || is_forgiven
+        let is_forgiven =
+            proven.incarnation < self.forgiveness.before && !self.voting_keys.contains(&proven.session_key);
+        self.banned_keys.contains(&proven.session_key) || is_forgiven
     }
 
     /// Records that this key has a session and can vote. Readmitting an agent forgives equivocations from its earlier
@@ -156,12 +160,12 @@ pub(super) fn recover_agents(roster: &Roster, recovered: &RecoveredJournal) -> B
                 window: None,
                 heartbeat_at: None,
                 heartbeat_seq: 0,
-                health: 0,
+                overload_score: 0,
                 policy_matches: None,
-                unseen: VecDeque::new(),
-                quarantined: equivocating_key.is_some(),
-                burnt: equivocating_key.or(forgiven.burnt).into_iter().collect(),
-                forgiven,
+                unseen_heads: VecDeque::new(),
+                is_quarantined: equivocating_key.is_some(),
+                banned_keys: equivocating_key.or(forgiven.burnt).into_iter().collect(),
+                forgiveness: forgiven,
                 voting_keys: forgiven.answered.into_iter().collect(),
             };
             (member.persona.clone(), agent)
@@ -171,7 +175,7 @@ pub(super) fn recover_agents(roster: &Roster, recovered: &RecoveredJournal) -> B
 
 /// How many of a persona's session keys can be banned for equivocation. Beyond this, its agent gets no session with any
 /// key until the operator runs `zeta-bft readmit`.
-pub(super) const MAX_BURNT_KEYS: usize = 64;
+pub(super) const MAX_BANNED_KEYS: usize = 64;
 
 /// How many recent session keys are remembered per agent, for judging proofs of equivocation. This is ample: a proof
 /// arrives within milliseconds, while it takes minutes of agent restarts to use this many keys.
@@ -190,15 +194,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Replies with the nonce that this process must sign in its session request.
-    pub fn issue_nonce(&mut self, _: Trusted, peer: &PeerFacts, reply: ReplyTo) {
+    pub fn issue_nonce(&mut self, _: TrustedInput, peer: &PeerFacts, reply: ReplyTo) {
         let answer = if let Some(damage) = &self.journal.damage {
             refused_answer("journal", format!("the journal is unusable: {damage}"))
         } else if self.journal.is_booted {
             let nonce = self.next_nonce();
-            while self.nonces.len() >= MAX_NONCES {
-                self.nonces.pop_first();
+            while self.session_nonces.len() >= MAX_NONCES {
+                self.session_nonces.pop_first();
             }
-            self.nonces.insert(peer.pid, nonce);
+            self.session_nonces.insert(peer.pid, nonce);
             WardenAnswer::Nonce(nonce)
         } else {
             refused_answer("starting", "the warden is starting")
@@ -207,7 +211,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Replies to a session request with a signed session, or with the reason for refusing it.
-    pub fn open_session(&mut self, _: Trusted, peer: &PeerFacts, request: &Envelope, reply: ReplyTo) {
+    pub fn open_session(&mut self, _: TrustedInput, peer: &PeerFacts, request: &Envelope, reply: ReplyTo) {
         let answer = match self.grant_session(peer, request) {
             Ok(session) => WardenAnswer::Session(session),
             Err((reason, text)) => {
@@ -220,7 +224,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Checks a session request and its sender, and then signs and begins the session.
     fn grant_session(&mut self, peer: &PeerFacts, request: &Envelope) -> Result<Envelope, (Rejection, String)> {
-        let nonce = self.nonces.remove(&peer.pid).ok_or((Rejection::NoNonce, "request a nonce first".to_owned()))?;
+        let nonce =
+            self.session_nonces.remove(&peer.pid).ok_or((Rejection::NoNonce, "request a nonce first".to_owned()))?;
         let unit = match (&peer.before, &peer.after) {
             (Some(before), Some(after)) if before == after => before,
             (None, None) => {
@@ -259,15 +264,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return Err((Rejection::RosterMismatch, "the agent and the warden loaded different rosters".to_owned()));
         }
 
-        let burnt = &self.agents[&persona].burnt;
-        if burnt.len() > MAX_BURNT_KEYS {
+        let banned_keys = &self.agents[&persona].banned_keys;
+        if banned_keys.len() > MAX_BANNED_KEYS {
             let text = format!(
-                "{persona} signed conflicting statements under more than {MAX_BURNT_KEYS} session keys; it is refused until \
+                "{persona} signed conflicting statements under more than {MAX_BANNED_KEYS} session keys; it is refused until \
                  `zeta-bft readmit {persona}`"
             );
             return Err((Rejection::BurntKey, text));
         }
-        if burnt.contains(&verified.session_key) {
+        if banned_keys.contains(&verified.session_key) {
             let text = format!("{persona} signed conflicting statements under this session key; restart its agent");
             return Err((Rejection::BurntKey, text));
         }
@@ -279,6 +284,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         Ok(session)
     }
 
+    /// Numbers and signs a new session for `request`, whose signed form is `envelope`. `uid` and `unit` identify the
+    /// process that asked.
     fn sign_session(
         &mut self,
         request: &Verified<SessionRequest>,

@@ -15,9 +15,9 @@
 //! * Only the first proof is journaled, so a liar cannot fill the journal. After the warden restarts, the agents send
 //!   it their newest proof.
 
-use super::sessions::MAX_BURNT_KEYS;
+use super::sessions::MAX_BANNED_KEYS;
 use super::vote_keeper::VoteCriteria;
-use super::{Kernel, Trusted, WardenEffect, WardenEvent};
+use super::{Kernel, TrustedInput, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::ReportedVerdict;
 use crate::protocol::equivocation::{AgentStatement, StatementWindow, WindowOutcome};
@@ -28,8 +28,8 @@ use crate::protocol::statement::{Envelope, EquivocationProof, Head, Header, Hear
 use crate::protocol::types::PersonaId;
 use std::collections::BTreeMap;
 
-/// The maximum length of an agent's `unseen` list: the statement digests that it has reported, for which the warden has
-/// not received the statement itself. The list can hold everything that an agent stores for four peers.
+/// The maximum length of an agent's `unseen_heads`: the statement digests that it has reported, for which the warden
+/// has not received the statement itself. The list can hold everything that an agent stores for four peers.
 const MAX_UNSEEN_HEADS: usize = 4 * StatementWindow::CAPACITY;
 
 impl<C: StatementCodec, P> Kernel<C, P> {
@@ -55,8 +55,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         Err(refused)
     }
 
-    /// Handles a heartbeat or a vote.
-    pub fn handle_statement(&mut self, trusted: Trusted, envelope: &Envelope) {
+    /// Verifies a heartbeat or a vote, and checks it for equivocation. It counts only if it is from its author's
+    /// current session, names the warden's roster and policy, and its author is not quarantined.
+    pub fn handle_statement(&mut self, trusted: TrustedInput, envelope: &Envelope) {
         let (persona, statement) = match self.open_statement(envelope) {
             Ok(found) => found,
             Err((reason, persona)) => return self.report_rejection(reason, persona),
@@ -67,11 +68,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let window = agent.window.as_mut().expect("its session was just compared");
         let is_current_session = statement.header().incarnation == window.session().incarnation;
         match window.observe(&statement) {
-            WindowOutcome::Conflict(proof) => return self.handle_proof(trusted, *proof),
+            WindowOutcome::Conflict(proof) => return self.handle_equivocation_proof(trusted, *proof),
             WindowOutcome::Repeated => return self.report_rejection(Rejection::Replay, Some(persona)),
             WindowOutcome::TooOld => return self.report_rejection(Rejection::TooOld, Some(persona)),
             WindowOutcome::Newest | WindowOutcome::Late if conflicts => {
-                self.out.push(WardenEffect::Show(envelope.clone()))
+                self.effects.push(WardenEffect::ForwardStatement(envelope.clone()))
             }
             WindowOutcome::Newest | WindowOutcome::Late => {}
         }
@@ -84,13 +85,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return self.report_rejection(Rejection::OldSession, Some(persona));
         }
 
-        let is_counted = policy_matches && !agent.quarantined;
+        let is_counted = policy_matches && !agent.is_quarantined;
         match statement {
             AgentStatement::Heartbeat(heartbeat) => {
                 self.compare_digests(&persona, &heartbeat.heads);
                 self.handle_heartbeat(&persona, &heartbeat, is_counted);
             }
-            AgentStatement::Vote(_) if agent.quarantined => {
+            AgentStatement::Vote(_) if agent.is_quarantined => {
                 self.report_rejection(Rejection::Quarantined, Some(persona))
             }
             AgentStatement::Vote(_) if !policy_matches => {
@@ -109,7 +110,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let mut contradicted = BTreeMap::new();
         let mut unseen = Vec::new();
         for head in heads.iter().filter(|head| head.persona != *from) {
-            let agent = self.agents.get(&head.persona).filter(|agent| !agent.quarantined);
+            let agent = self.agents.get(&head.persona).filter(|agent| !agent.is_quarantined);
             let Some(agent) = agent else { continue };
             match agent.window.as_ref().filter(|window| window.contains(&head.session_key, head.seq)) {
                 Some(window) if window.contradicts(head) => {
@@ -121,9 +122,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 None => unseen.push(head.clone()),
             }
         }
-        self.out.extend(contradicted.into_values().flatten().map(WardenEffect::Show));
+        self.effects.extend(contradicted.into_values().flatten().map(WardenEffect::ForwardStatement));
 
-        let remembered = &mut self.agents.get_mut(from).expect("callers pass a member").unseen;
+        let remembered = &mut self.agents.get_mut(from).expect("callers pass a member").unseen_heads;
         remembered.extend(unseen);
         remembered.drain(..remembered.len().saturating_sub(MAX_UNSEEN_HEADS));
     }
@@ -132,8 +133,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// sequence number. That would suggest equivocation.
     fn has_conflicting_digest(&self, author: &PersonaId, header: &Header, envelope: &Envelope) -> bool {
         let others = self.agents.iter().filter(|(persona, _)| *persona != author);
-        let mut named = others.flat_map(|(_, agent)| &agent.unseen);
-        named.any(|head| {
+        let mut reported_heads = others.flat_map(|(_, agent)| &agent.unseen_heads);
+        reported_heads.any(|head| {
             (head.session_key, head.seq) == (header.session_key, header.seq) && head.digest != envelope.digest()
         })
     }
@@ -151,10 +152,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         let was_live = agent.heartbeat_at.is_some_and(|at| now.saturating_since(at) <= verdict_ttl);
-        self.heartbeat_news += u64::from(!was_live || !is_counted || agent.health != heartbeat.health);
+        self.status_version += u64::from(!was_live || !is_counted || agent.overload_score != heartbeat.health);
         agent.heartbeat_seq = seq;
         agent.heartbeat_at = Some(now);
-        agent.health = heartbeat.health;
+        agent.overload_score = heartbeat.health;
         let vendor = agent.vendor.clone();
 
         if !is_counted {
@@ -179,7 +180,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             let displayed =
                 |entry: &Attestation| (entry.incarnation, entry.verdict, entry.class, entry.reason, entry.resume_at);
             let before = subject.verdicts.get(persona).map(|known| displayed(&known.attestation));
-            self.heartbeat_news += u64::from(before != verdict.map(displayed));
+            self.status_version += u64::from(before != verdict.map(displayed));
 
             subject.votes.heard(persona, session, seq, verdict);
             if subject.verdicts.get(persona).is_some_and(|latest| latest.seq > seq) {
@@ -205,7 +206,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// A counter that grows whenever a heartbeat changes the displayed status.
     pub fn status_version(&self) -> u64 {
-        self.heartbeat_news
+        self.status_version
     }
 
     /// Stores a vote, or reports why it is rejected.
@@ -229,6 +230,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let seq = vote.header.seq;
         let reported = (vote.choice == VoteChoice::Approve).then(|| vote.attestation.clone());
+        // An APPROVE is stale if the agent has since sent a verdict that no longer reports this fault.
         let is_superseded = subject.verdicts.get(&persona).is_some_and(|latest| {
             let reports_same_fault = latest.attestation.repairable_fault() == Some(vote.class)
                 && latest.attestation.incarnation == vote.incarnation;
@@ -257,7 +259,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Verifies a proof of equivocation in full, whatever its source, and quarantines the signer.
-    pub fn handle_proof(&mut self, _: Trusted, proof: EquivocationProof) {
+    pub fn handle_equivocation_proof(&mut self, _: TrustedInput, proof: EquivocationProof) {
         let proven = match proof.check(&self.roster, &self.codec) {
             Ok(proven) => proven,
             Err(error) => return self.report_rejection(error.rejection(), None),
@@ -270,24 +272,24 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if agent.ignores_equivocation(&proven) || self.journal.damage.is_some() {
             return;
         }
-        if agent.quarantined {
+        if agent.is_quarantined {
             // The agent equivocated again while quarantined. Ban the key, so that its session ends at the readmission.
             // Do not write the proof to the journal, or a faulty agent could fill the disk. After a warden restart, the
             // other agents send the proof again.
-            if agent.burnt.len() <= MAX_BURNT_KEYS {
-                agent.burnt.push(proven.session_key);
+            if agent.banned_keys.len() <= MAX_BANNED_KEYS {
+                agent.banned_keys.push(proven.session_key);
             }
             return;
         }
 
-        agent.quarantined = true;
-        agent.burnt.push(proven.session_key);
+        agent.is_quarantined = true;
+        agent.banned_keys.push(proven.session_key);
         for subject in self.subjects.values_mut() {
             subject.votes.forget(&persona);
             subject.verdicts.remove(&persona);
         }
 
-        self.raise_set_epoch();
+        self.invalidate_persona_votes();
         self.append(Record::Quarantine { persona: persona.clone(), proof });
         self.emit_event(WardenEvent::Equivocated { persona });
     }

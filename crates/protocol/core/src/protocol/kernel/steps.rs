@@ -1,7 +1,7 @@
 //! Takes a ladder step from its proposal to its permit. [`super::outcomes`] takes it from there to the next round.
 
 use super::outcomes::StepEnd;
-use super::{ActionPermit, Kernel, ProposalDenial, Refusal, SubjectRecord, Trusted, WardenEffect, WardenEvent};
+use super::{ActionPermit, Kernel, ProposalDenial, Refusal, SubjectRecord, TrustedInput, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{ActionPhase, Attempt, CertifiedFault, EpisodeState, RunningAction};
 use crate::protocol::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
@@ -31,8 +31,8 @@ impl StepKind {
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    /// Whether fewer than f repairs are under way (rule S5).
-    pub fn has_free_slot(&self) -> bool {
+    /// Whether fewer than f repairs are under way, where f is the number of faulty vendors tolerated (rule S5).
+    pub fn has_free_repair_slot(&self) -> bool {
         let steps = self.subjects.values().filter(|subject| subject.state.holds_slot(self.now)).count();
         let commands = usize::from(self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout));
         steps + commands < self.roster.f()
@@ -53,14 +53,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether the system is shutting down, all slots are taken, or the subject has an action under way.
     pub fn is_busy(&self, subject: &SubjectRecord<P>) -> bool {
-        self.stopping
-            || !self.has_free_slot()
-            || subject.under_way.is_some()
+        self.is_stopping
+            || !self.has_free_repair_slot()
+            || subject.step_under_way.is_some()
             || self.runbooks.running_runbook(Some(&subject.name)).is_some()
     }
 
     /// Checks every condition of the episode's current step, except for the votes.
-    fn check_step(&self, subject: &SubjectRecord<P>, class: FaultClass, kind: StepKind) -> Result<(), ProposalDenial> {
+    fn check_step_allowed(
+        &self,
+        subject: &SubjectRecord<P>,
+        class: FaultClass,
+        kind: StepKind,
+    ) -> Result<(), ProposalDenial> {
         self.check_may_act(subject)?;
         if self.hold_on(&subject.name).is_some() {
             return Err(ProposalDenial::Operator);
@@ -87,14 +92,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         subject: &SubjectRecord<P>,
     ) -> Result<(CertifiedFault, ActionCertificate), ProposalDenial> {
         let EpisodeState::Certified(certified) = &subject.state else { return Err(ProposalDenial::NoFault) };
-        let tally = self.tally(subject, certified.class);
-        let count = self.voters_on(subject).count(&tally.vendors);
+        let tally = self.tally_votes(subject, certified.class);
+        let count = self.eligible_voters(subject).count(&tally.vendors);
         if !count.is_quorum() {
             return Err(ProposalDenial::NotEnoughVendors(count));
         }
 
         // The receipt must verify, so the signed episode must be the one that the votes name.
-        let is_current = |id, round, rung| Attempt { episode: id, round, rung } == subject.attempt();
+        let is_current = |id, round, rung| Attempt { episode: id, round, rung } == subject.current_attempt();
         let published = subject.published.as_ref().filter(|(last, _)| is_current(last.id, last.round, last.rung));
         let (_, episode) = published.cloned().ok_or(ProposalDenial::Unpublished)?;
 
@@ -111,9 +116,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let subject = &self.subjects[name];
         let (CertifiedFault { class, at: certified_at, detection, .. }, certificate) =
             self.build_certificate(subject)?;
-        self.check_step(subject, class, kind)?;
+        self.check_step_allowed(subject, class, kind)?;
 
-        let attempt = subject.attempt();
+        let attempt = subject.current_attempt();
         let incarnation = subject.episode.incarnation;
         let on_persona = subject.policy.kind.persona().is_some();
         let longest = subject.step(attempt.rung).map_or(Duration::ZERO, |step| subject.policy.longest(&step.action));
@@ -124,7 +129,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let detail = kind.receipt_detail().to_owned();
         let intent = self.append_receipt(Receipt { certificate: Some(certificate), detail, ..blank });
         if on_persona {
-            self.raise_set_epoch();
+            self.invalidate_persona_votes();
         }
 
         let slot_until = self.now + self.policy.timing.act_timeout;
@@ -142,20 +147,20 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             output: None,
         };
         self.set_state(name, EpisodeState::Acting(acting), StateReason::Intent);
-        self.subject_mut(name).under_way = Some(kind);
+        self.subject_mut(name).step_under_way = Some(kind);
         Ok(())
     }
 
     /// Asks for the unit to be read again, if the subject's INTENT has reached the disk (rule S2).
-    pub fn request_reread(&mut self, name: &SubjectName) {
-        let synced = self.journal.synced;
+    pub fn request_unit_reread(&mut self, name: &SubjectName) {
+        let synced = self.journal.synced_seq;
         if let EpisodeState::Acting(acting) = &mut self.subject_mut(name).state
             && acting.phase == ActionPhase::Intending
             && acting.intent <= synced
         {
             acting.phase = ActionPhase::Rereading;
             let attempt = acting.attempt;
-            self.out.push(WardenEffect::Reread { attempt, subject: name.clone() });
+            self.effects.push(WardenEffect::Reread { attempt, subject: name.clone() });
         }
     }
 
@@ -179,7 +184,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// The state is not stored, because systemd's signals may already have delivered a newer one.
     pub fn permit_or_abort_step(
         &mut self,
-        _: Trusted,
+        _: TrustedInput,
         attempt: Attempt,
         state: Option<UnitState>,
         is_vetoed: bool,
@@ -191,8 +196,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             Err(why) => return self.abort_step(&name, why, why.as_str()),
         };
 
-        self.acting_mut(&name)?.phase = ActionPhase::Executing;
-        self.out.push(WardenEffect::Act(permit));
+        self.running_action_mut(&name)?.phase = ActionPhase::Executing;
+        self.effects.push(WardenEffect::Act(permit));
         None
     }
 
@@ -206,16 +211,16 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     ) -> Result<Action, Refusal> {
         let unit = state.ok_or(Refusal::UnitUnseen)?;
         let reading = classify_unit(&unit, subject.policy.exit_zero, self.now);
-        let as_certified = match acting.class {
+        let still_shows_fault = match acting.class {
             FaultClass::Crash => matches!(reading, UnitReading::Crashed(_)),
             _ => subject.policy.may_be_unwell(&unit, reading),
         };
         // A pending systemd job blocks the repair, except for the start job of a unit that hangs while starting.
-        let is_hung_start = unit.activity == Activity::Activating && as_certified;
+        let is_hung_start = unit.activity == Activity::Activating && still_shows_fault;
 
         if self.journal.damage.is_some() {
             Err(Refusal::Journal)
-        } else if self.stopping {
+        } else if self.is_stopping {
             Err(Refusal::SystemStopping)
         } else if self.hold_on(&subject.name).is_some() {
             Err(Refusal::Hold)
@@ -225,7 +230,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             Err(Refusal::JobPending)
         } else if let UnitReading::Operator(reason) = reading {
             Err(Refusal::from_operator_reason(reason))
-        } else if !as_certified || is_vetoed {
+        } else if !still_shows_fault || is_vetoed {
             Err(Refusal::StateChanged)
         } else {
             match subject.step(acting.attempt.rung) {
@@ -235,7 +240,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    pub(super) fn acting_mut(&mut self, name: &SubjectName) -> Option<&mut RunningAction> {
+    pub(super) fn running_action_mut(&mut self, name: &SubjectName) -> Option<&mut RunningAction> {
         let EpisodeState::Acting(acting) = &mut self.subject_mut(name).state else { return None };
         Some(acting)
     }
@@ -252,8 +257,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         let outcome = ActionOutcome::WouldAct;
-        let blank =
-            self.blank_receipt(name, ReceiptKind::WouldAct, subject.attempt(), class, subject.episode.incarnation);
+        let blank = self.blank_receipt(
+            name,
+            ReceiptKind::WouldAct,
+            subject.current_attempt(),
+            class,
+            subject.episode.incarnation,
+        );
         let action = blank.action;
         self.append_receipt(Receipt { outcome: Some(outcome), certificate: Some(certificate), ..blank });
         self.emit_event(WardenEvent::Repaired {

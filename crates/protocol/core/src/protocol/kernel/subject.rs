@@ -38,20 +38,20 @@ pub struct SubjectRecord<P> {
     /// The ballots on its runbooks. `None` if it has no runbooks.
     pub ballots: Option<BallotBox>,
     /// The operator's approval of the current step, if any.
-    pub approved: Option<GrantedApproval>,
+    pub approval: Option<GrantedApproval>,
 
     pub state: EpisodeState,
     /// When the subject entered `state`.
-    pub since: Timestamp,
+    pub state_since: Timestamp,
     /// Why the subject entered `state`.
     pub reason: StateReason,
     /// Set from a step's INTENT until its end is on disk. Meanwhile, no proposer can change the state or the episode.
-    pub(super) under_way: Option<StepKind>,
+    pub(super) step_under_way: Option<StepKind>,
 
     /// The subject's repair budget, cool-down and next repair step.
     pub ledger: RepairLedger,
     /// The steps that have copied k3s's datastore since it last worked.
-    pub(super) copies: BTreeSet<Rung>,
+    pub(super) used_copy_steps: BTreeSet<Rung>,
     pub(super) runbook_credit: RunbookCredit,
     /// The failed steps of earlier ladders. They return to the budget once a quorum sees the subject up.
     pub(super) failed_steps: usize,
@@ -61,12 +61,12 @@ pub struct SubjectRecord<P> {
     pub(super) reserve_used_until: Timestamp,
 
     /// The proposers' own state.
-    pub plan: P,
+    pub proposer: P,
 }
 
 impl<P> SubjectRecord<P> {
     /// The ID of the action that a quorum would authorise now.
-    pub fn attempt(&self) -> Attempt {
+    pub fn current_attempt(&self) -> Attempt {
         Attempt { episode: self.episode.id, rung: self.episode.rung, round: self.episode.round }
     }
 
@@ -90,11 +90,12 @@ impl<P> SubjectRecord<P> {
         self.policy.kind == SubjectKind::K3s && matches!(action, Some(Action::CopyAside { .. }))
     }
 
+    /// Whether no repair step is left to try.
     pub fn is_ladder_spent(&self) -> bool {
         self.ledger.exhausted || self.step(self.ledger.rung).is_none()
     }
 
-    pub fn is_failed(&self) -> bool {
+    pub fn is_unit_failed(&self) -> bool {
         self.unit.is_some_and(|unit| unit.activity == Activity::Failed)
     }
 
@@ -116,13 +117,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.subjects.get_mut(name).expect("callers pass a configured subject")
     }
 
-    pub fn plan_mut(&mut self, name: &SubjectName) -> &mut P {
-        &mut self.subject_mut(name).plan
+    pub fn proposer_state_mut(&mut self, name: &SubjectName) -> &mut P {
+        &mut self.subject_mut(name).proposer
     }
 
     /// The proposers' state for each subject, in the order of [`Self::subjects`].
-    pub fn plans_mut(&mut self) -> impl Iterator<Item = &mut P> {
-        self.subjects.values_mut().map(|subject| &mut subject.plan)
+    pub fn proposer_states_mut(&mut self) -> impl Iterator<Item = &mut P> {
+        self.subjects.values_mut().map(|subject| &mut subject.proposer)
     }
 
     /// Classifies the unit's systemd state, with the same code that agents use.
@@ -151,6 +152,6 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether the subject is in a crash loop that the agents can report, which they do for plain units.
     pub fn is_crash_looping_service(&self, subject: &SubjectRecord<P>) -> bool {
-        subject.policy.kind == SubjectKind::Unit && !subject.is_failed() && self.is_crash_looping(subject)
+        subject.policy.kind == SubjectKind::Unit && !subject.is_unit_failed() && self.is_crash_looping(subject)
     }
 }

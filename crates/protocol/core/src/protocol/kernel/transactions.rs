@@ -37,9 +37,9 @@
 mod commands;
 mod entries;
 
-pub use commands::{CommandEnd, RunbookFate};
+pub use commands::{RunbookCommandEnd, RunbookFate};
 
-use super::{Kernel, ProposalDenial, RunbookProposal, SubjectRecord, Trusted};
+use super::{Kernel, ProposalDenial, RunbookProposal, SubjectRecord, TrustedInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Mode;
@@ -62,39 +62,39 @@ const ORDERED_UNDO_REASON: &str = "the operator ordered the undo";
 /// The kernel never hands out a mutable reference to this type, so its public fields can only be read.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct RunbookStore {
-    pub list: Arc<[Runbook]>,
+    pub configured: Arc<[Runbook]>,
     /// The state that survives a restart of the warden.
     pub saved: SavedRunbookState,
     /// `saved` as it was last written to the journal.
     journaled: SavedRunbookState,
     /// How many receipts have been written since the last one that recorded `saved`.
-    pub(super) receipts_since: usize,
+    pub(super) receipts_since_save: usize,
     /// The operator's request to run or undo a runbook, and when it was made.
-    pub order: Option<(RunbookOrder, Timestamp)>,
+    pub operator_order: Option<(RunbookOrder, Timestamp)>,
     command: Option<RunbookCommand>,
     /// After an abort, the earliest time for an undo, or for a step that has no cool-down.
     pub retry_from: Timestamp,
     /// Until this time, a command whose result was lost keeps its slot, because it may still be starting.
     pub interrupted_until: Timestamp,
     /// How many times in a row each runbook's command was aborted before it started.
-    aborts: BTreeMap<String, u32>,
+    aborts_in_a_row: BTreeMap<String, u32>,
 }
 
 impl RunbookStore {
     /// A subject's runbooks, with their indexes.
     pub fn for_subject(&self, subject: &SubjectName) -> impl Iterator<Item = (usize, &Runbook)> {
-        self.list.iter().enumerate().filter(move |(_, runbook)| runbook.subject == *subject)
+        self.configured.iter().enumerate().filter(move |(_, runbook)| runbook.subject == *subject)
     }
 
     pub fn index_of(&self, name: &str) -> Option<usize> {
-        self.list.iter().position(|runbook| runbook.name == name)
+        self.configured.iter().position(|runbook| runbook.name == name)
     }
 
     /// The runbook whose command is running for `subject`, or for any subject if that is `None`.
     pub fn running_runbook(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
-        let open = self.saved.acting_transaction()?;
-        let is_for_subject = subject.is_none_or(|subject| *subject == open.runbook.subject);
-        if self.command.is_some() && is_for_subject { Some(&open.runbook) } else { None }
+        let transaction = self.saved.running_transaction()?;
+        let is_for_subject = subject.is_none_or(|subject| *subject == transaction.runbook.subject);
+        if self.command.is_some() && is_for_subject { Some(&transaction.runbook) } else { None }
     }
 
     /// Whether a runbook's command occupies a repair slot, or may still do so after its result was lost.
@@ -104,14 +104,14 @@ impl RunbookStore {
     }
 
     fn set_phase(&mut self, runbook: &str, phase: TransactionPhase, failure: Option<String>) {
-        if let Some(open) = self.saved.transaction_mut(runbook) {
-            open.phase = phase;
-            open.failure = failure;
+        if let Some(transaction) = self.saved.transaction_mut(runbook) {
+            transaction.phase = phase;
+            transaction.failure = failure;
         }
     }
 
     fn close_transaction(&mut self, runbook: &str) {
-        self.saved.transactions.retain(|open| open.runbook.name != runbook);
+        self.saved.transactions.retain(|transaction| transaction.runbook.name != runbook);
     }
 
     /// The runbook's transaction, unless its command is running.
@@ -127,7 +127,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     pub(super) fn runbook_and_subject(&self, index: usize) -> Result<(&Runbook, &SubjectRecord<P>), ProposalDenial> {
-        let runbook = self.runbooks.list.get(index).ok_or(ProposalDenial::NoSuchRunbook)?;
+        let runbook = self.runbooks.configured.get(index).ok_or(ProposalDenial::NoSuchRunbook)?;
         let subject = self.subjects.get(&runbook.subject).ok_or(ProposalDenial::NoSuchRunbook)?;
         Ok((runbook, subject))
     }
@@ -140,7 +140,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Checks the conditions that a runbook's step and its undo share. The executor's handling of the unit depends on
     /// `class`, so that must be UNKNOWN, or a fault that systemd or a quorum has shown.
-    fn check_command(&self, subject: &SubjectRecord<P>, class: FaultClass) -> Result<(), ProposalDenial> {
+    fn check_command_allowed(&self, subject: &SubjectRecord<P>, class: FaultClass) -> Result<(), ProposalDenial> {
         self.check_may_act(subject)?;
         if self.is_busy_for_command(subject) {
             return Err(ProposalDenial::Busy);
@@ -152,13 +152,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if is_shown { Ok(()) } else { Err(ProposalDenial::NoFault) }
     }
 
+    /// Checks that the step of the runbook at `index` may start, apart from ballots and budgets: that runbook is not
+    /// open already, and the operator has not held or stopped its subject. Returns the runbook and its subject.
     fn check_runbook_step(
         &self,
         index: usize,
         class: FaultClass,
     ) -> Result<(&Runbook, &SubjectRecord<P>), ProposalDenial> {
         let (runbook, subject) = self.runbook_and_subject(index)?;
-        self.check_command(subject, class)?;
+        self.check_command_allowed(subject, class)?;
         if self.runbooks.saved.transaction(&runbook.name).is_some() {
             Err(ProposalDenial::Busy)
         } else if self.is_held_or_stopped(subject) {
@@ -194,10 +196,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return Err(ProposalDenial::OtherMode);
         }
 
-        let runbook = self.runbooks.list[proposal.index].clone();
+        let runbook = self.runbooks.configured[proposal.index].clone();
         self.runbooks.saved.marks.insert(runbook.name.clone(), RunbookMark::Observed);
         let step = RunbookStep { index: proposal.index, undo: false };
-        let blank = self.runbook_receipt(&runbook.subject, ReceiptKind::WouldAct, step, proposal.class);
+        let blank = self.blank_runbook_receipt(&runbook.subject, ReceiptKind::WouldAct, step, proposal.class);
 
         let name = runbook.name.clone();
         let event = RunbookEvent::Started { runbook: Box::new(runbook), authority };
@@ -206,21 +208,25 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Stores the operator's order until a proposer asks to carry it out or to drop it.
-    pub fn store_runbook_order(&mut self, _: Trusted, order: RunbookOrder) {
-        self.runbooks.order = Some((order, self.now));
+    pub fn store_runbook_order(&mut self, _: TrustedInput, order: RunbookOrder) {
+        self.runbooks.operator_order = Some((order, self.now));
     }
 
     pub fn drop_runbook_order(&mut self) {
-        self.runbooks.order = None;
+        self.runbooks.operator_order = None;
     }
 
     /// Carries out the operator's order. It needs no ballots, and costs no budget.
-    pub fn authorise_order(&mut self, class: FaultClass, healthy_before: Vec<String>) -> Result<(), ProposalDenial> {
-        let (order, _) = self.runbooks.order.clone().ok_or(ProposalDenial::NoOrder)?;
+    pub fn authorise_runbook_order(
+        &mut self,
+        class: FaultClass,
+        healthy_before: Vec<String>,
+    ) -> Result<(), ProposalDenial> {
+        let (order, _) = self.runbooks.operator_order.clone().ok_or(ProposalDenial::NoOrder)?;
         let index = self.runbooks.index_of(&order.runbook).ok_or(ProposalDenial::NoSuchRunbook)?;
         if order.undo {
             let (runbook, subject) = self.runbook_and_subject(index)?;
-            self.check_command(subject, class)?;
+            self.check_command_allowed(subject, class)?;
             if runbook.undo.is_empty() || !self.runbooks.saved.applied.contains(&runbook.name) {
                 return Err(ProposalDenial::NothingToUndo);
             }
@@ -230,19 +236,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             self.start_runbook_step(index, class, RunbookAuthority::Operator(order), healthy_before);
         }
 
-        self.runbooks.order = None;
+        self.runbooks.operator_order = None;
         Ok(())
     }
 
     /// Starts the undo of a step that has run, if the configuration still has the undo command of its INTENT.
     pub fn authorise_undo(&mut self, index: usize, class: FaultClass) -> Result<(), ProposalDenial> {
         let (runbook, subject) = self.runbook_and_subject(index)?;
-        self.check_command(subject, class)?;
+        self.check_command_allowed(subject, class)?;
 
-        let is_due = self.runbooks.saved.transaction(&runbook.name).is_some_and(|open| {
-            open.phase == TransactionPhase::UndoDue
-                && open.runbook.subject == runbook.subject
-                && open.runbook.undo == runbook.undo
+        let is_due = self.runbooks.saved.transaction(&runbook.name).is_some_and(|transaction| {
+            transaction.phase == TransactionPhase::UndoDue
+                && transaction.runbook.subject == runbook.subject
+                && transaction.runbook.undo == runbook.undo
         });
         if !is_due || runbook.undo.is_empty() {
             return Err(ProposalDenial::NothingToUndo);
@@ -264,7 +270,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         authority: RunbookAuthority,
         healthy_before: Vec<String>,
     ) {
-        let runbook = self.runbooks.list[index].clone();
+        let runbook = self.runbooks.configured[index].clone();
         let saved_before = self.runbooks.saved.clone();
         let charged = matches!(authority, RunbookAuthority::Quorum { .. });
         if charged {
@@ -289,28 +295,30 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Appends the INTENT of a runbook's undo. Opens a new transaction if the step's own has already ended.
     fn start_undo(&mut self, index: usize, class: FaultClass, order: Option<RunbookOrder>) {
-        let runbook = self.runbooks.list[index].clone();
+        let runbook = self.runbooks.configured[index].clone();
         let saved_before = self.runbooks.saved.clone();
         let phase = TransactionPhase::Undoing;
         let failure = order.as_ref().map(|_| ORDERED_UNDO_REASON.to_owned());
 
         match saved_before.transaction(&runbook.name) {
-            Some(open) => self.runbooks.set_phase(&runbook.name, phase, failure.or(open.failure.clone())),
+            Some(transaction) => self.runbooks.set_phase(&runbook.name, phase, failure.or(transaction.failure.clone())),
             None => {
-                let open = RunbookTransaction { runbook, phase, healthy_before: Vec::new(), charged: false, failure };
-                self.runbooks.saved.transactions.push(open);
+                let transaction =
+                    RunbookTransaction { runbook, phase, healthy_before: Vec::new(), charged: false, failure };
+                self.runbooks.saved.transactions.push(transaction);
             }
         }
         self.start_command(RunbookStep { index, undo: true }, class, RunbookEvent::UndoStarted(order), saved_before);
     }
 
-    /// Records a proposer's judgement of a step. An undo that may have run never becomes due again.
-    pub fn record_judgement(&mut self, runbook: &str, phase: TransactionPhase, failure: Option<String>) {
-        let Some(open) = self.runbooks.idle_transaction(runbook) else { return };
-        let may_have_been_undone = matches!(open.phase, TransactionPhase::Undoing | TransactionPhase::UndoLost);
+    /// Moves a runbook's transaction to `phase` and stores why its step failed, if it did. Does nothing while its
+    /// command runs. The phase can change only to `Verifying` or `UndoDue`, and not once an undo may have run.
+    pub fn record_runbook_judgement(&mut self, runbook: &str, phase: TransactionPhase, failure: Option<String>) {
+        let Some(transaction) = self.runbooks.idle_transaction(runbook) else { return };
+        let may_have_been_undone = matches!(transaction.phase, TransactionPhase::Undoing | TransactionPhase::UndoLost);
         let is_allowed_change =
             matches!(phase, TransactionPhase::Verifying | TransactionPhase::UndoDue) && !may_have_been_undone;
-        if phase == open.phase || is_allowed_change {
+        if phase == transaction.phase || is_allowed_change {
             self.runbooks.set_phase(runbook, phase, failure);
         }
     }
@@ -331,7 +339,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Each runbook's mark, by name. The kernel only stores the marks for the proposers, so they may change them.
-    pub fn marks_mut(&mut self) -> &mut BTreeMap<String, RunbookMark> {
+    pub fn runbook_marks_mut(&mut self) -> &mut BTreeMap<String, RunbookMark> {
         &mut self.runbooks.saved.marks
     }
 

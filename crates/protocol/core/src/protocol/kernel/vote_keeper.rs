@@ -79,7 +79,8 @@ impl VoteCriteria<'_> {
         attestation.observed_at.age_at(now).is_some_and(|age| age <= self.ttl)
     }
 
-    /// Runs the checks that do not depend on other votes.
+    /// Checks that `vote` is for this episode's round, run and step, and that `voter` may vote. An APPROVE must also be
+    /// for a votable fault, name a valid voter-set epoch, and carry a fresh observation that supports it.
     fn check_vote(&self, now: Timestamp, vote: &Vote, voter: &VendorId) -> Result<(), VoteRejection> {
         let episode = self.episode;
         let is_same_round = (vote.episode, vote.round, vote.nonce) == (episode.id, episode.round, episode.nonce);
@@ -199,7 +200,7 @@ impl VoteKeeper {
         self.latest.clear();
     }
 
-    /// Counts the currently valid votes for one fault class.
+    /// Collects the currently valid votes for one fault class, one per vendor.
     pub fn tally(&self, now: Timestamp, class: FaultClass, criteria: VoteCriteria<'_>) -> VoteTally<'_> {
         let mut tally = VoteTally::default();
         for entry in self.latest.values() {

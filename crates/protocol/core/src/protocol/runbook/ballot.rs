@@ -67,12 +67,12 @@ pub struct RunbookBallot {
 impl RunbookBallot {
     /// Creates a ballot from the agent's current `verdict` on the subject. It has no precondition results or model
     /// answer yet.
-    pub fn new(call: &BallotRequest, policy: Digest, verdict: &Attestation, now: Timestamp) -> Self {
+    pub fn new(request: &BallotRequest, policy: Digest, verdict: &Attestation, now: Timestamp) -> Self {
         Self {
             policy: policy.to_string(),
-            subject: call.subject.clone(),
-            episode: call.episode.clone(),
-            nonce: call.nonce.clone(),
+            subject: request.subject.clone(),
+            episode: request.episode.clone(),
+            nonce: request.nonce.clone(),
             incarnation: incarnation_text(verdict.incarnation),
             fault: reported_fault_or_crash_loop(verdict).map(|class| class.to_string()),
             signed_at: now.as_nanos(),
@@ -107,6 +107,7 @@ impl RunbookBallot {
             ChosenBy::Operator => false,
         };
 
+        // A crash loop keeps starting new invocations, so any invocation of this boot counts.
         let is_same_run = if terms.crash_loop && motion.class == FaultClass::Crash {
             self.incarnation.starts_with(&format!("{}/", motion.incarnation.boot))
         } else {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long the warden waits for the models' answers.
-pub const ANSWER_LIMIT: Duration = Duration::from_secs(300);
+pub const MODEL_ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// The answer with which a model declines all runbooks. No runbook may have this name.
-pub const NONE: &str = "none";
+pub const NO_RUNBOOK_ANSWER: &str = "none";
 
 /// The evidence from which the models choose a runbook. Every model gets the same question, which never changes once
 /// asked.
@@ -91,8 +91,8 @@ impl EvidenceNote {
 pub struct ModelAnswer {
     /// The [`ModelQuestion::digest`] of the question that was answered.
     pub question: String,
-    /// The chosen runbook's name, or the string [`NONE`] if the model declined them all. `Option::None` means that the
-    /// model gave no valid answer.
+    /// The chosen runbook's name, or the string [`NO_RUNBOOK_ANSWER`] if the model declined them all. `Option::None`
+    /// means that the model gave no valid answer.
     pub runbook: Option<String>,
     /// The model's reason, or why its answer is invalid. Untrusted, and at most [`Self::MAX_WHY`] bytes.
     pub why: String,

@@ -48,11 +48,11 @@ impl From<AnyVersionState> for SavedRunbookState {
 impl SavedRunbookState {
     /// The open transaction of the runbook with this name, if it has one.
     pub fn transaction(&self, runbook: &str) -> Option<&RunbookTransaction> {
-        self.transactions.iter().find(|open| open.runbook.name == runbook)
+        self.transactions.iter().find(|transaction| transaction.runbook.name == runbook)
     }
 
     pub(crate) fn transaction_mut(&mut self, runbook: &str) -> Option<&mut RunbookTransaction> {
-        self.transactions.iter_mut().find(|open| open.runbook.name == runbook)
+        self.transactions.iter_mut().find(|transaction| transaction.runbook.name == runbook)
     }
 
     /// The open transactions of the subject's runbooks, oldest first.
@@ -60,7 +60,7 @@ impl SavedRunbookState {
         &self,
         subject: &SubjectName,
     ) -> impl DoubleEndedIterator<Item = &RunbookTransaction> {
-        self.transactions.iter().filter(move |open| open.runbook.subject == *subject)
+        self.transactions.iter().filter(move |transaction| transaction.runbook.subject == *subject)
     }
 
     /// The subject's open transactions that are kept or undone together, oldest first. These are all but the
@@ -69,23 +69,24 @@ impl SavedRunbookState {
         &self,
         subject: &SubjectName,
     ) -> impl DoubleEndedIterator<Item = &RunbookTransaction> {
-        self.transactions_on(subject).filter(|open| !open.runbook.preventive)
+        self.transactions_on(subject).filter(|transaction| !transaction.runbook.preventive)
     }
 
-    /// The newest transaction that must end before `open` can.
-    pub(crate) fn later_in_chain(&self, open: &RunbookTransaction) -> Option<&RunbookTransaction> {
-        if open.runbook.preventive {
+    /// The newest transaction in the same chain as `transaction`, unless that is `transaction` itself. It must end
+    /// first. A preventive runbook is in no chain.
+    pub(crate) fn later_transaction_in_chain(&self, transaction: &RunbookTransaction) -> Option<&RunbookTransaction> {
+        if transaction.runbook.preventive {
             return None;
         }
-        let newest = self.transaction_chain(&open.runbook.subject).next_back();
-        newest.filter(|newest| newest.runbook.name != open.runbook.name)
+        let newest = self.transaction_chain(&transaction.runbook.subject).next_back();
+        newest.filter(|newest| newest.runbook.name != transaction.runbook.name)
     }
 
     /// The transaction whose step or undo is under way. There is at most one.
-    pub fn acting_transaction(&self) -> Option<&RunbookTransaction> {
+    pub fn running_transaction(&self) -> Option<&RunbookTransaction> {
         self.transactions
             .iter()
-            .find(|open| matches!(open.phase, TransactionPhase::Running | TransactionPhase::Undoing))
+            .find(|transaction| matches!(transaction.phase, TransactionPhase::Running | TransactionPhase::Undoing))
     }
 
     /// Whether a receipt has space for one more transaction, of `runbook`. `watched` are the subjects that the
@@ -95,7 +96,8 @@ impl SavedRunbookState {
             return true;
         }
         let size = |runbook, watched: &[String]| to_json(&(runbook, watched)).len() + TRANSACTION_OVERHEAD;
-        let used: usize = self.transactions.iter().map(|open| size(&open.runbook, &open.healthy_before)).sum();
+        let used: usize =
+            self.transactions.iter().map(|transaction| size(&transaction.runbook, &transaction.healthy_before)).sum();
         let watched: Vec<_> = watched.into_iter().map(ToString::to_string).collect();
         used + size(runbook, &watched) <= MAX_OPEN_BYTES
     }
@@ -147,7 +149,7 @@ pub enum TransactionPhase {
 }
 
 impl RunbookTransaction {
-    /// Whether the step ran because of a fault, and not on a healthy subject.
+    /// Whether the step ran because of a fault: its subject is not among those that were healthy before it.
     pub(crate) fn had_fault(&self) -> bool {
         !self.healthy_before.iter().any(|name| name == self.runbook.subject.as_str())
     }

@@ -3,7 +3,7 @@
 //! * The step is kept once a quorum has seen the subject healthy for the duration `verify`. A fault resets the healthy
 //!   time to zero. Missing evidence only pauses the count.
 //! * The step is undone if the subject stays down or keeps failing, or if a subject that was healthy now fails.
-//! * The step is also undone if the time limit `patience` passes without lasting health, even if no fault is reported.
+//! * The step is also undone if the confirmation timeout passes without lasting health, even if no fault is reported.
 //! * Past failures undo nothing while the subject works, and are forgotten when the operator restarts it.
 //! * While the operator has held, stopped, disabled or masked the subject, nothing counts against the step.
 
@@ -75,20 +75,20 @@ pub enum VerificationResult {
 pub(crate) struct RunbookVerification {
     previous: Option<(Timestamp, VerificationSample)>,
     restarts: Option<u32>,
-    healthy: Duration,
+    healthy_for: Duration,
     /// Time that did not help to confirm the runbook's success: the subject was not known to be healthy, or was healthy
     /// but failed again later. Too much of it leads to [`VerificationResult::Unconfirmed`].
-    wasted: Duration,
-    failing: Duration,
-    dead: Duration,
-    worse: Duration,
+    unconfirmed_for: Duration,
+    failing_for: Duration,
+    dead_for: Duration,
+    worse_for: Duration,
     /// The current invocation, and systemd's count of automatic restarts when it was first seen.
     run: Option<(Incarnation, u32)>,
     /// The unit's invocation before the step.
     run_before: Incarnation,
     crashes: u32,
     follows_undo: bool,
-    pub paused: Duration,
+    pub paused_for: Duration,
     pub elapsed: Duration,
     /// The subject has been healthy for [`MIN_WORKING`] at some time.
     pub has_worked: bool,
@@ -128,57 +128,58 @@ impl RunbookVerification {
         self.crashes >= 2
     }
 
-    /// Adds the time since the last sample to the counters, and applies the rules at the top of this module. Returns
-    /// `None` while it is too early to decide.
+    /// Adds the time since the last sample to the counters, and decides whether the step helped. It is kept once the
+    /// subject has been healthy for `verify`. It fails if the subject stays down, a healthy subject keeps failing, or
+    /// `confirmation_timeout` passes without lasting health. Returns `None` while it is too early to decide.
     pub(crate) fn record_sample(
         &mut self,
         now: Timestamp,
         sample: VerificationSample,
         verify: Duration,
-        patience: Duration,
+        confirmation_timeout: Duration,
     ) -> Option<VerificationResult> {
-        if self.detect_manual_restart(sample) && self.failing >= MIN_FAULT {
+        if self.detect_manual_restart(sample) && self.failing_for >= MIN_FAULT {
             *self = Self { elapsed: self.elapsed, ..Self::default() };
             return Some(VerificationResult::Restarted);
         }
 
         let (at, previous) = self.previous.replace((now, sample)).unwrap_or((now, sample));
-        let passed = now.saturating_since(at).min(MAX_SAMPLE);
-        let streak = |time: Duration, lasts: bool| if lasts { time + passed } else { Duration::ZERO };
+        let interval = now.saturating_since(at).min(MAX_SAMPLE);
+        let streak = |time: Duration, lasts: bool| if lasts { time + interval } else { Duration::ZERO };
         let is_failing = sample.is_failing();
         let has_crashed = self.restarts.is_some() && sample.restarts > self.restarts;
         self.restarts = sample.restarts.or(self.restarts);
 
         if is_failing || has_crashed {
-            self.wasted += std::mem::take(&mut self.healthy);
+            self.unconfirmed_for += std::mem::take(&mut self.healthy_for);
         }
         if (previous.health, sample.health) == (SampledHealth::Healthy, SampledHealth::Healthy) {
-            self.healthy += passed;
+            self.healthy_for += interval;
         } else if !sample.is_paused {
-            self.wasted += passed;
+            self.unconfirmed_for += interval;
             if is_failing {
-                self.failing += passed;
+                self.failing_for += interval;
             }
         }
 
-        self.dead = streak(self.dead, sample.health == SampledHealth::Dead && !sample.is_paused);
-        self.worse = streak(self.worse, sample.is_worse && !sample.is_paused);
-        self.paused = streak(self.paused, sample.is_paused);
+        self.dead_for = streak(self.dead_for, sample.health == SampledHealth::Dead && !sample.is_paused);
+        self.worse_for = streak(self.worse_for, sample.is_worse && !sample.is_paused);
+        self.paused_for = streak(self.paused_for, sample.is_paused);
         self.crashes = self.crashes.saturating_add(u32::from(has_crashed && !sample.is_paused));
-        self.elapsed += passed;
-        self.has_worked |= self.healthy >= MIN_WORKING;
+        self.elapsed += interval;
+        self.has_worked |= self.healthy_for >= MIN_WORKING;
 
         let max_failing = if self.follows_undo { MIN_FAULT } else { verify.max(MIN_FAULT) };
         let is_healthy = sample.health == SampledHealth::Healthy;
-        if is_healthy && self.healthy >= verify && !sample.is_worse {
+        if is_healthy && self.healthy_for >= verify && !sample.is_worse {
             Some(VerificationResult::Keep)
         } else if sample.is_paused {
             None
-        } else if self.worse >= verify.clamp(MIN_FAULT, MAX_WORSE) {
+        } else if self.worse_for >= verify.clamp(MIN_FAULT, MAX_WORSE) {
             Some(VerificationResult::Worse)
-        } else if self.dead >= MIN_FAULT || (is_failing && self.failing >= max_failing) {
+        } else if self.dead_for >= MIN_FAULT || (is_failing && self.failing_for >= max_failing) {
             Some(VerificationResult::NotHelped)
-        } else if self.wasted >= patience && (!is_healthy || has_crashed) {
+        } else if self.unconfirmed_for >= confirmation_timeout && (!is_healthy || has_crashed) {
             Some(VerificationResult::Unconfirmed)
         } else {
             None

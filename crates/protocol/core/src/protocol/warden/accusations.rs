@@ -16,27 +16,29 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn track_accusations(&mut self) {
         let now = self.now();
         let assess = |subject: &Subject| {
-            let has_answered = subject.plan.accused.is_some_and(|accused| accused.answered);
+            let has_answered = subject.proposer.accusation.is_some_and(|accused| accused.answered);
             // A wrapper that answers only its own agent must still be paged as unheard.
-            let up = self.other_vendors_reporting(subject, |verdict| has_answered && verdict.counts_as_up());
-            let up = self.kernel.all_voters().count(up);
+            let vendors_up = self.other_vendors_reporting(subject, |verdict| has_answered && verdict.counts_as_up());
+            let up_count = self.kernel.all_voters().count(vendors_up);
             let is_suspect = matches!(
                 subject.state,
                 EpisodeState::Suspect | EpisodeState::Challenged(_) | EpisodeState::Certified(_)
             );
-            (up, is_suspect && !self.is_frozen(subject))
+            let is_accused = is_suspect && !self.is_frozen(subject);
+            (up_count, is_accused)
         };
         let assessed: Vec<_> = self.subjects().map(assess).collect();
 
-        for (plan, (up, is_accused)) in self.kernel.plans_mut().zip(assessed) {
-            plan.accused.take_if(|accused| up.is_quorum() || now >= accused.until + FORGET_REPORTS_AFTER);
-            if up.voted > 0
-                && let Some(accused) = &mut plan.accused
+        for (proposer, (up_count, is_accused)) in self.kernel.proposer_states_mut().zip(assessed) {
+            proposer.accusation.take_if(|accused| up_count.is_quorum() || now >= accused.until + FORGET_REPORTS_AFTER);
+            // Once any other vendor sees it up again, the count of quorums that led to no repair starts over.
+            if up_count.voted > 0
+                && let Some(accused) = &mut proposer.accusation
             {
                 accused.fruitless = None;
             }
             if is_accused {
-                plan.accused = Some(AccusationRecord { until: now, ..plan.accused.unwrap_or_default() });
+                proposer.accusation = Some(AccusationRecord { until: now, ..proposer.accusation.unwrap_or_default() });
             }
         }
     }

@@ -19,20 +19,20 @@ impl<C: StatementCodec> Warden<C> {
         let kind = if self.subject(name).is_retrying() { StepKind::Retry } else { StepKind::Ladder };
         if self.kernel.authorise_step(name, kind).is_ok() {
             self.note_repair_start(name);
-            self.plan_mut(name).has_acted = true;
+            self.proposer_state_mut(name).has_acted = true;
         }
     }
 
     /// Continues the actions whose records have reached the disk.
     pub(super) fn continue_actions(&mut self) {
         for name in &self.subject_names() {
-            self.kernel.request_reread(name);
+            self.kernel.request_unit_reread(name);
             if let Some(next) = self.kernel.start_round_after_step(name) {
                 self.handle_round_after_step(name, next);
             }
         }
 
-        let end = self.kernel.permit_command();
+        let end = self.kernel.permit_or_abort_command();
         self.handle_command_end(end);
     }
 
@@ -48,7 +48,7 @@ impl<C: StatementCodec> Warden<C> {
                 if why == Refusal::NotAsked {
                     self.note_obstacle(name, Some(RepairObstacle::NoExecutor(detail)));
                 }
-                return self.plan_mut(name).note_fruitless_quorum(NoRepairCause::Abort, now);
+                return self.proposer_state_mut(name).note_unrepaired_quorum(NoRepairCause::Abort, now);
             }
             (ActionKind::CopyAside, StepEnding::Ran(outcome)) => Some(SetbackKind::Copied { outcome, detail }),
             (ActionKind::CopyAside, StepEnding::Reconciled(_)) => {
@@ -70,16 +70,16 @@ impl<C: StatementCodec> Warden<C> {
         }
         if let StepEnding::Ran(_) = ending {
             self.note_obstacle(name, None);
-            self.plan_mut(name).accused = None;
+            self.proposer_state_mut(name).accusation = None;
         }
     }
 
     /// Chooses the subject's state once its step's end is on disk: Settling if the step ran, and otherwise Suspect.
     fn handle_round_after_step(&mut self, name: &SubjectName, next: NextRound) {
-        let NextRound { attempt, class, not_run, replaced_run } = next;
+        let NextRound { attempt, class, not_run_reason: not_run, replaced_run } = next;
         if let Some(run) = replaced_run {
             let grace_until = self.grace_until;
-            self.plan_mut(name).reset_challenges(grace_until);
+            self.proposer_state_mut(name).reset_challenges(grace_until);
             if class == FaultClass::Broken && not_run.is_none() {
                 self.count_slow_restart(name, run);
             }
@@ -94,15 +94,15 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts waiting for the agents to report whether the repair helped.
     fn start_settling(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
         self.lengthen_retry_interval(name);
-        let plan = self.plan_mut(name);
-        plan.has_lost_credit = false;
-        plan.incidents.repairs.has_run_step = true;
+        let proposer = self.proposer_state_mut(name);
+        proposer.has_step_lost_credit = false;
+        proposer.incidents.repairs.has_run_step = true;
 
         let policy = &self.subject(name).policy;
         let timing = &self.policy.timing;
         // A probe's failures do not count during its grace, so nothing can be judged before that ends.
         let is_probed = class == FaultClass::Broken && policy.kind == SubjectKind::Unit;
-        let grace = if is_probed { policy.written.grace.unwrap_or_default() } else { Duration::ZERO };
+        let grace = if is_probed { policy.written_keys.grace.unwrap_or_default() } else { Duration::ZERO };
         let settle = timing.settle(class, &policy.kind) + grace;
 
         // The repair of a BROKEN persona is confirmed by its next finished tick, which may take up to `tick_limit`.
@@ -110,7 +110,7 @@ impl<C: StatementCodec> Warden<C> {
         let until = self.now() + if judged_by_tick { timing.tick_limit + settle } else { settle };
         if judged_by_tick {
             // If the repair started no new process, the verdicts from before it would otherwise still count.
-            self.kernel.forget_verdicts(name);
+            self.kernel.forget_verdicts_if_unpublished(name);
         }
 
         if self.kernel.hold_on(name).is_some() {
@@ -127,7 +127,7 @@ impl<C: StatementCodec> Warden<C> {
         self.forget_missing_executor();
         let mut aborted = self.subject_names();
         aborted.retain(|name| {
-            let accused = &mut self.plan_mut(name).accused;
+            let accused = &mut self.proposer_state_mut(name).accusation;
             accused.take_if(|accused| matches!(accused.fruitless, Some((NoRepairCause::Abort, ..)))).is_some()
         });
         aborted
@@ -138,10 +138,10 @@ impl<C: StatementCodec> Warden<C> {
         let Ok(class) = self.kernel.record_would_act(name) else { return };
         let run = self.subject(name).episode.incarnation;
 
-        let plan = self.plan_mut(name);
-        plan.note_would_act(run, class);
-        plan.has_acted = true;
-        plan.accused = None;
+        let proposer = self.proposer_state_mut(name);
+        proposer.note_would_act(run, class);
+        proposer.has_acted = true;
+        proposer.accusation = None;
         self.enter_state(name, EpisodeState::Suspect, StateReason::WouldAct);
     }
 
@@ -151,7 +151,7 @@ impl<C: StatementCodec> Warden<C> {
         let subject = self.subject(name);
         let run = subject.episode.incarnation;
         if let Some(class) = subject.state.class() {
-            self.plan_mut(name).note_would_act(run, class);
+            self.proposer_state_mut(name).note_would_act(run, class);
         }
         self.report_refusal(name, Refusal::Ladder);
         self.enter_state(name, EpisodeState::Suspect, StateReason::LadderSpent);

@@ -42,7 +42,7 @@ pub struct WardenOptions {
     pub stored_retries: BTreeMap<SubjectName, u32>,
     pub runbooks: Vec<Runbook>,
     /// Makes untrusted text safe to include in a receipt or a fact. Without it, such text is only escaped.
-    pub quote: Option<fn(&str) -> String>,
+    pub quote_untrusted: Option<fn(&str) -> String>,
     /// Makes repairs of a running k3s wait for a fleet slot.
     pub fleet: Option<FleetOptions>,
 }
@@ -65,13 +65,13 @@ pub enum WardenInput {
     /// An agent asks for a session.
     SessionWanted { peer: PeerFacts, request: Envelope, reply: ReplyTo },
     /// An agent submitted a heartbeat or a vote.
-    Submitted(Envelope),
+    StatementSubmitted(Envelope),
     /// A proof of equivocation.
     ProofSubmitted(EquivocationProof),
     /// An agent sent back a receipt that it had saved. The warden uses it to detect that its journal was rolled back.
-    ReceiptShown(Envelope),
+    SavedReceiptSubmitted(Envelope),
     /// The daemon has just sent the challenge to the process that is reported as hung.
-    ChallengeLeft { pid: u32, nonce: Nonce },
+    ChallengeSent { pid: u32, nonce: Nonce },
     /// A challenge was answered. `pid` is from the connection's peer credentials.
     ChallengeAnswered { pid: u32, nonce: Nonce },
     /// The challenged process could not answer, because the daemon refused its connection. The daemon sends this in

@@ -11,8 +11,8 @@
 //!   ([`crate::protocol::cpu`]) or the warden itself was late. A process that repeatedly cannot run causes a page.
 
 use super::facts::RepairObstacle;
-use super::moves::Move;
-use super::{EpisodeState, Refusal, Subject, VOTABLE, Warden, WardenEvent};
+use super::moves::EpisodeMove;
+use super::{EpisodeState, Refusal, Subject, VOTABLE_CLASSES, Warden, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{NoRepairCause, RunningChallenge};
@@ -40,7 +40,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn may_challenge(&self, subject: &Subject) -> bool {
         let goes_first = |other: &Subject| {
             let has_waited_longer =
-                other.name != subject.name && (other.since, &other.name) < (subject.since, &subject.name);
+                other.name != subject.name && (other.state_since, &other.name) < (subject.state_since, &subject.name);
             matches!(other.state, EpisodeState::Challenged(_))
                 || (has_waited_longer && self.is_ready_for_challenge(other))
         };
@@ -57,10 +57,10 @@ impl<C: StatementCodec> Warden<C> {
 
         subject.state == EpisodeState::Suspect
             && !self.is_frozen(subject)
-            && self.now() >= subject.plan.challenge_from
+            && self.now() >= subject.proposer.no_challenge_before
             && Self::may_be_hung_or_broken(subject, self.kernel.unit_reading(subject))
             && (subject.main_pid() != 0 || subject.policy.kind == SubjectKind::Unit)
-            && VOTABLE.iter().any(has_quorum)
+            && VOTABLE_CLASSES.iter().any(has_quorum)
     }
 
     /// Starts the re-check of a HANG or BROKEN fault. For HANG, it reads the process's CPU use and sends it a nonce.
@@ -84,7 +84,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn handle_challenge_sent(&mut self, pid: u32, nonce: Nonce) {
         let deadline = self.now() + self.policy.timing.hang.challenge;
         let Some(name) = self.find_hang_challenge(pid, nonce) else { return };
-        let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
+        let Some(challenged) = self.kernel.running_challenge_mut(&name) else { return };
         challenged.deadline = deadline;
         challenged.silent = false;
         self.kernel.request_cpu_reading(pid, nonce, false);
@@ -92,7 +92,9 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The subject whose process `pid` was sent this nonce in a HANG challenge.
     fn find_hang_challenge(&self, pid: u32, nonce: Nonce) -> Option<SubjectName> {
-        self.find_challenged_subject(|open| open.class == FaultClass::Hang && open.pid == pid && open.nonce == nonce)
+        self.find_challenged_subject(|challenge| {
+            challenge.class == FaultClass::Hang && challenge.pid == pid && challenge.nonce == nonce
+        })
     }
 
     fn find_challenged_subject(&self, test: impl Fn(&RunningChallenge) -> bool) -> Option<SubjectName> {
@@ -109,18 +111,18 @@ impl<C: StatementCodec> Warden<C> {
             return self.kernel.emit_event(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None });
         };
         self.kernel.start_round(&name);
-        self.kernel.forget_verdicts(&name);
+        self.kernel.forget_verdicts_if_unpublished(&name);
 
         // The subject answered, so it was not hung. Back off before challenging it again: wait 2, 4 and then 8 hang
         // timeouts (`patience`). Subtract one timeout, because the agents already wait that long before they vote.
         let patience = self.policy.timing.hang.patience;
         let now = self.now();
-        let plan = self.plan_mut(&name);
-        plan.answered_challenges = (plan.answered_challenges + 1).min(3);
-        plan.challenge_from = now + patience * ((1 << plan.answered_challenges) - 1);
-        plan.note_fruitless_quorum(NoRepairCause::Answer, now);
-        if !plan.needs_good_tick {
-            plan.downtime.since = None;
+        let proposer = self.proposer_state_mut(&name);
+        proposer.answered_challenges = (proposer.answered_challenges + 1).min(3);
+        proposer.no_challenge_before = now + patience * ((1 << proposer.answered_challenges) - 1);
+        proposer.note_unrepaired_quorum(NoRepairCause::Answer, now);
+        if !proposer.needs_good_tick {
+            proposer.downtime.down_since = None;
         }
 
         self.note_obstacle(&name, None);
@@ -131,15 +133,15 @@ impl<C: StatementCodec> Warden<C> {
     /// Delays the next challenge after an inconclusive challenge.
     pub(super) fn delay_next_challenge(&mut self, name: &SubjectName, wait: Duration) {
         let until = self.now() + wait;
-        let plan = self.plan_mut(name);
-        plan.challenge_from = plan.challenge_from.max(until);
+        let proposer = self.proposer_state_mut(name);
+        proposer.no_challenge_before = proposer.no_challenge_before.max(until);
     }
 
     /// Handles a challenge timeout: reads the process's CPU use to see whether it could have answered.
     pub(super) fn handle_challenge_timeout(&mut self, name: &SubjectName) {
         let wait = self.policy.timing.hang.challenge;
         let now = self.now();
-        let Some(challenged) = self.kernel.challenged_mut(name) else { return };
+        let Some(challenged) = self.kernel.running_challenge_mut(name) else { return };
         challenged.silent = true;
         challenged.deadline = now + wait;
         let pid = challenged.pid;
@@ -148,16 +150,18 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The subject and the pid of the process that let this challenge time out.
-    pub fn silent_process(&self, nonce: Nonce) -> Option<(&SubjectName, u32)> {
+    pub fn timed_out_challenge_target(&self, nonce: Nonce) -> Option<(&SubjectName, u32)> {
         self.subjects().find_map(|subject| match &subject.state {
-            EpisodeState::Challenged(open) if open.nonce == nonce && open.silent => Some((&subject.name, open.pid)),
+            EpisodeState::Challenged(challenge) if challenge.nonce == nonce && challenge.silent => {
+                Some((&subject.name, challenge.pid))
+            }
             _ => None,
         })
     }
 
     /// Cancels a timed-out challenge that the process had no way to answer, because its connection was rejected.
     pub(super) fn dismiss_unanswerable_challenge(&mut self, nonce: Nonce) {
-        let Some((name, _)) = self.silent_process(nonce) else { return };
+        let Some((name, _)) = self.timed_out_challenge_target(nonce) else { return };
         let name = name.clone();
 
         self.note_obstacle(&name, Some(RepairObstacle::ConnectionRefused));
@@ -167,9 +171,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Handles a CPU reading. A reading from before the challenge is stored as the baseline. A reading from after the
     /// timeout decides whether the process is hung.
     pub(super) fn handle_cpu_reading(&mut self, nonce: Nonce, reading: Option<CpuReading>) {
-        let time = self.policy.timing.hang.challenge;
+        let challenge_duration = self.policy.timing.hang.challenge;
         let Some(name) = self.find_challenged_subject(|challenged| challenged.nonce == nonce) else { return };
-        let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
+        let Some(challenged) = self.kernel.running_challenge_mut(&name) else { return };
 
         if !challenged.silent {
             challenged.cpu_before = reading;
@@ -183,22 +187,23 @@ impl<C: StatementCodec> Warden<C> {
             return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown, StateReason::CpuTimeUnknown);
         };
 
-        match after.kept_since(before, time) {
+        match after.kept_since(before, challenge_duration) {
+            // The process could have answered, so the hang is real.
             None => {
-                self.plan_mut(&name).starved_challenges = 0;
+                self.proposer_state_mut(&name).starved_challenges = 0;
                 self.note_obstacle(&name, None);
                 let subject = self.subject(&name);
                 if self.kernel.has_quorum_of_votes(subject, class) {
-                    self.apply_move(&name, Move::Certify(class, None, detection));
+                    self.apply_move(&name, EpisodeMove::Certify(class, None, detection));
                 }
             }
-            Some(kept) => {
-                let plan = self.plan_mut(&name);
-                plan.starved_challenges = plan.starved_challenges.saturating_add(1);
-                if plan.starved_challenges >= MAX_STARVED_CHALLENGES {
-                    self.note_obstacle(&name, Some(RepairObstacle::KeptFromAnswering(kept)));
+            Some(excuse) => {
+                let proposer = self.proposer_state_mut(&name);
+                proposer.starved_challenges = proposer.starved_challenges.saturating_add(1);
+                if proposer.starved_challenges >= MAX_STARVED_CHALLENGES {
+                    self.note_obstacle(&name, Some(RepairObstacle::KeptFromAnswering(excuse)));
                 }
-                self.dismiss_challenge(&name, kept.into(), kept.into());
+                self.dismiss_challenge(&name, excuse.into(), excuse.into());
             }
         }
     }
@@ -208,48 +213,50 @@ impl<C: StatementCodec> Warden<C> {
         self.report_refusal(name, refusal);
         self.kernel.start_round(name);
         self.delay_next_challenge(name, self.policy.timing.hang.patience);
-        self.plan_mut(name).accused = None;
+        self.proposer_state_mut(name).accusation = None;
         self.enter_state(name, EpisodeState::Suspect, reason);
     }
 
-    /// The next transition of a subject whose challenge is running.
+    /// The next transition of a subject whose challenge is running. It returns to Suspect if its unit or the votes have
+    /// changed. Otherwise BROKEN is certified once the voters have seen it again, and HANG waits for its timeout.
     pub(super) fn challenged_move(
         &self,
         subject: &Subject,
         challenged: &RunningChallenge,
         reading: Option<UnitReading>,
-    ) -> Option<Move> {
+    ) -> Option<EpisodeMove> {
         let RunningChallenge { class, nonce, deadline, detection, silent, pid, .. } = challenged;
         if !Self::may_be_hung_or_broken(subject, reading) || subject.main_pid() != *pid {
-            return Some(Move::To(EpisodeState::Suspect, StateReason::UnitChanged));
+            return Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::UnitChanged));
         }
         if self.is_frozen(subject) {
-            return Some(Move::To(EpisodeState::Suspect, StateReason::Frozen));
+            return Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::Frozen));
         }
 
-        let tally = self.kernel.tally(subject, *class);
+        let tally = self.kernel.tally_votes(subject, *class);
         if !tally.is_quorum(self.kernel.roster()) {
-            return Some(Move::To(EpisodeState::Suspect, StateReason::VotesGone));
+            return Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::VotesGone));
         }
 
         if *class == FaultClass::Broken {
             if self.is_confirmed_by_voters(&tally, *nonce) {
-                return Some(Move::Certify(*class, Some(*nonce), *detection));
+                return Some(EpisodeMove::Certify(*class, Some(*nonce), *detection));
             }
-            return (self.now() >= *deadline).then_some(Move::To(EpisodeState::Suspect, StateReason::NotObservedAgain));
+            return (self.now() >= *deadline)
+                .then_some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::NotObservedAgain));
         }
 
         if self.now() < *deadline {
             None
         } else if *silent {
             // The CPU reading that follows the timeout has not arrived in time.
-            Some(Move::To(EpisodeState::Suspect, StateReason::CpuTimeUnknown))
+            Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::CpuTimeUnknown))
         } else if self.now().saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 {
             // The warden itself is running late, so an answer may have arrived in time and still be unread. Ignore the
             // timeout.
-            Some(Move::To(EpisodeState::Suspect, StateReason::WardenLate))
+            Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::WardenLate))
         } else {
-            Some(Move::ChallengeTimedOut)
+            Some(EpisodeMove::ChallengeTimedOut)
         }
     }
 }

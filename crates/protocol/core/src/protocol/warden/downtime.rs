@@ -25,7 +25,7 @@ const AUTO_RESTART_GRACE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Downtime {
     /// When a quorum first saw the fault. `None` after a recovery, and while the operator holds or stops the subject.
-    pub(super) since: Option<Timestamp>,
+    pub(super) down_since: Option<Timestamp>,
     /// Since when a quorum has seen this invocation work. Tracked only while a recovery would change something.
     up_since: Option<(Timestamp, Incarnation)>,
     /// Whether the warden found the subject's ladder used, or its runbook open, at its start, with no recovery since.
@@ -40,7 +40,7 @@ impl Downtime {
     }
 
     pub(super) fn reset(&mut self) {
-        self.since = None;
+        self.down_since = None;
         self.predates_warden = false;
     }
 }
@@ -56,10 +56,10 @@ impl Subject {
 
     /// Whether a recovery would change anything, such as renewing the ladder or ending an incident.
     fn awaits_recovery(&self) -> bool {
-        self.plan.downtime.predates_warden
+        self.proposer.downtime.predates_warden
             || self.needs_new_ladder()
-            || self.plan.retries.is_some()
-            || self.plan.incidents.awaits_recovery()
+            || self.proposer.retries.is_some()
+            || self.proposer.incidents.awaits_recovery()
     }
 }
 
@@ -67,11 +67,11 @@ impl<C: StatementCodec> Warden<C> {
     /// Notes at the warden's start whether the journal shows a repair from which the subject has not recovered.
     pub(super) fn recover_downtime(&mut self, name: &SubjectName) {
         let predates_warden = self.subject(name).needs_new_ladder() || self.kernel.runbooks().blocks_ladder(name);
-        self.plan_mut(name).downtime.predates_warden = predates_warden;
+        self.proposer_state_mut(name).downtime.predates_warden = predates_warden;
     }
 
     /// Whether the subject is held on this node, or its unit shows the operator's intent.
-    fn is_excused(&self, subject: &Subject) -> bool {
+    fn is_down_by_operator(&self, subject: &Subject) -> bool {
         self.kernel.unit_reading(subject).is_some_and(is_operator_intent)
             || self.kernel.local_hold_on(&subject.name).is_some()
     }
@@ -83,7 +83,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether a quorum has seen the current invocation work for [`RECOVERY_PERIOD`].
     pub(super) fn has_recovered(&self, subject: &Subject) -> bool {
-        let Some((since, _)) = subject.plan.downtime.up_since else { return false };
+        let Some((since, _)) = subject.proposer.downtime.up_since else { return false };
         // A verdict repeats the last probe's result until the next probe, so one pass does not show lasting health.
         let was_seen_again = subject.policy.kind != SubjectKind::Unit
             || self.now() >= since + SECOND_PROBE_WAIT
@@ -94,14 +94,14 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the subject looks healthy only for the moment: it has not yet recovered, or systemd has just restarted
     /// it.
     pub(super) fn is_unsteady(&self, subject: &Subject) -> bool {
-        subject.plan.downtime.since.is_some()
-            || subject.crash_loop.last_restart().is_some_and(|at| self.now() < at + AUTO_RESTART_GRACE)
+        subject.proposer.downtime.down_since.is_some()
+            || subject.crash_loop.last_restart_at().is_some_and(|at| self.now() < at + AUTO_RESTART_GRACE)
     }
 
     /// Whether a quorum sees the subject work, but has not done so for long enough yet.
     pub(super) fn is_recovering(&self, subject: &Subject) -> bool {
-        let downtime = &subject.plan.downtime;
-        downtime.since.is_some() && downtime.up_since.is_some() && !self.is_down(subject)
+        let downtime = &subject.proposer.downtime;
+        downtime.down_since.is_some() && downtime.up_since.is_some() && !self.is_down(subject)
     }
 
     /// Whether a quorum reports a fault, or systemd shows a crash loop or a unit that was left down.
@@ -113,12 +113,18 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether a quorum sees that the fault which the ladder worked on is gone.
-    fn is_up(&self, subject: &Subject) -> bool {
-        let is_up = |verdict: &Attestation| match (verdict.class, verdict.reason) {
-            (_, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted) => false,
-            _ if subject.plan.needs_good_tick => subject.policy.says_it_works(verdict),
-            (Some(FaultClass::Environment), _) => subject.policy.kind.persona().is_some(),
-            _ => verdict.counts_as_up(),
+    fn is_seen_up(&self, subject: &Subject) -> bool {
+        let is_up = |verdict: &Attestation| {
+            if matches!(verdict.reason, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted) {
+                false
+            } else if subject.proposer.needs_good_tick {
+                subject.policy.says_it_works(verdict)
+            } else if verdict.class == Some(FaultClass::Environment) {
+                // A persona that is only blocked, say by its quota, counts as up. Other subjects do not.
+                subject.policy.kind.persona().is_some()
+            } else {
+                verdict.counts_as_up()
+            }
         };
         self.kernel.unit_reading(subject) == Some(UnitReading::Running)
             && !self.kernel.is_crash_looping(subject)
@@ -126,13 +132,14 @@ impl<C: StatementCodec> Warden<C> {
             && !self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
     }
 
+    /// Updates the downtime of each subject that is down or has not yet recovered.
     pub(super) fn track_downtimes(&mut self) {
         if !self.kernel.journal().is_usable() {
             return;
         }
         let is_followed = |subject: &Subject| {
-            let downtime = &subject.plan.downtime;
-            downtime.since.is_some()
+            let downtime = &subject.proposer.downtime;
+            downtime.down_since.is_some()
                 || downtime.up_since.is_some()
                 || subject.awaits_recovery()
                 || self.is_down(subject)
@@ -147,17 +154,18 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now();
         let subject = self.subject(name);
         let run = subject.episode.incarnation;
-        let is_up = self.is_up(subject);
+        let is_up = self.is_seen_up(subject);
         let is_down = self.is_down(subject);
-        let is_excused = self.is_excused(subject);
+        let is_excused = self.is_down_by_operator(subject);
 
+        // If the subject fails again while its repair is being judged, a later recovery is not that repair's work.
         if let EpisodeState::Settling { class: class @ FaultClass::Broken, .. } = subject.state
-            && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
+            && self.quorum_reports_not_helped(subject, class, subject.state_since + self.kernel.verdict_ttl())
         {
-            self.plan_mut(name).has_lost_credit = true;
+            self.proposer_state_mut(name).has_step_lost_credit = true;
         }
 
-        let downtime = &mut self.plan_mut(name).downtime;
+        let downtime = &mut self.proposer_state_mut(name).downtime;
         let was_up_in_this_run = downtime.up_since.is_some_and(|(_, seen)| seen == run);
         if !is_up {
             downtime.up_since = None;
@@ -165,24 +173,24 @@ impl<C: StatementCodec> Warden<C> {
             downtime.up_since = Some((now, run));
         }
         if is_excused {
-            downtime.since = None;
-        } else if is_down && downtime.since.is_none() {
-            downtime.since = Some(now);
+            downtime.down_since = None;
+        } else if is_down && downtime.down_since.is_none() {
+            downtime.down_since = Some(now);
         }
 
         if !self.has_recovered(self.subject(name)) {
             return;
         }
 
-        self.plan_mut(name).downtime.predates_warden = false;
-        self.renew_ladder(name);
+        self.proposer_state_mut(name).downtime.predates_warden = false;
+        self.renew_ladder_after_recovery(name);
         // A persona that runs again may still be blocked, say by its quota.
         if !is_down {
             self.kernel.reset_cool_down_if_recovered(name);
             self.end_incident(name);
             let is_done = !self.subject(name).awaits_recovery();
-            let downtime = &mut self.plan_mut(name).downtime;
-            downtime.since = None;
+            let downtime = &mut self.proposer_state_mut(name).downtime;
+            downtime.down_since = None;
             if is_done {
                 downtime.up_since = None;
             }
@@ -190,7 +198,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Gives a subject that has recovered a new ladder, once no repair of it is being judged.
-    fn renew_ladder(&mut self, name: &SubjectName) {
+    fn renew_ladder_after_recovery(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let is_idle = matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_));
         if !is_idle || subject.is_retrying() || self.kernel.runbooks().blocks_ladder(name) {
@@ -198,9 +206,9 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let is_due = subject.needs_new_ladder() || subject.state == EpisodeState::Held(HeldBy::Budget);
-        self.plan_mut(name).retries = None;
+        self.proposer_state_mut(name).retries = None;
         if is_due {
-            self.end_judgement(name, StateReason::WellAgain);
+            self.end_repair_judgement(name, StateReason::WellAgain);
         }
     }
 }

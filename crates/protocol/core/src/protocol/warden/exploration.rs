@@ -26,8 +26,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
         Self {
             kernel: self.kernel.fork(),
             policy: self.policy.clone(),
-            gate: self.gate.clone(),
-            runbooks: self.runbooks.clone(),
+            fleet_gate: self.fleet_gate.clone(),
+            runbook_proposer: self.runbook_proposer.clone(),
             ..*self
         }
     }
@@ -43,36 +43,36 @@ impl<C: StatementCodec + Clone> Warden<C> {
             grace_until,
             mass_accusation,
             blind_since: _,
-            gate,
-            runbooks,
+            fleet_gate: gate,
+            runbook_proposer: runbooks,
         } = self;
 
         kernel.hash_future(into);
         (faults_certified, places_assigned, grace_until, mass_accusation, gate, runbooks).hash(into);
-        kernel.subjects().values().for_each(|subject| hash_plan(&subject.plan, into));
+        kernel.subjects().values().for_each(|subject| hash_proposer_state(&subject.proposer, into));
     }
 }
 
-fn hash_plan(plan: &ProposerState, into: &mut impl Hasher) {
+fn hash_proposer_state(proposer: &ProposerState, into: &mut impl Hasher) {
     let ProposerState {
         downtime,
         incidents,
         circumstances,
-        observed: _,
+        tracked: _,
         retries,
-        retry_interval,
+        retry_interval_index: retry_interval,
         has_acted,
-        unjudged,
+        unjudged_step: unjudged,
         needs_good_tick,
         was_rolled_back,
-        has_lost_credit: _,
+        has_step_lost_credit: _,
         approval_request,
-        accused: _,
+        accusation: _,
         answered_challenges,
         starved_challenges,
-        challenge_from,
+        no_challenge_before: challenge_from,
         recorded_faults,
-    } = plan;
+    } = proposer;
 
     (downtime, &incidents.repairs, circumstances, retries, retry_interval).hash(into);
     (has_acted, unjudged, needs_good_tick, was_rolled_back, approval_request).hash(into);

@@ -40,7 +40,7 @@ pub struct WardenFacts {
     pub at: Timestamp,
     pub instance: WardenInstance,
     /// Why the journal cannot be written, if it cannot. No repair runs meanwhile.
-    pub journal: Option<JournalFault>,
+    pub journal_fault: Option<JournalFault>,
     /// Why no subject can be judged, if none can.
     pub blindness: Option<Blindness>,
     /// Whether HANG and BROKEN reports are still ignored after a start or a resume.
@@ -61,6 +61,7 @@ impl WardenFacts {
     }
 }
 
+/// Why the journal cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalFault {
     Damaged(String),
@@ -88,12 +89,12 @@ pub struct SubjectFacts {
     /// The current outage. `None` while the subject is shown to work, is stopped or is held.
     pub outage: Option<Outage>,
     /// How often it has worked again after a fault, since the warden started.
-    pub recoveries: u32,
+    pub recovery_count: u32,
     /// The last fault of this outage, which stays known while the unit restarts. A working subject can have one too.
     pub fault: Option<Fault>,
     /// Whether it is `Down` only because it has not been seen to work since its fault, as during a first tick.
     pub is_fault_past: bool,
-    pub next: NextAction,
+    pub next_action: NextAction,
     /// No step starts sooner than this, even after a release.
     pub cool_down_left: Duration,
     /// Whether a daily limit of the node or of its vendor is reached, which only `release --all` resets.
@@ -101,10 +102,10 @@ pub struct SubjectFacts {
     /// Whether a step of its ladder needs the operator's approval.
     pub has_approval_step: bool,
     /// The repair of k3s that comes later, or what blocks it.
-    pub plan: Option<PlannedRepair>,
+    pub planned_repair: Option<PlannedRepair>,
     pub setbacks: Vec<Setback>,
     /// How often the operator has resumed or approved its repairs, since the warden started.
-    pub orders: u32,
+    pub operator_order_count: u32,
     /// systemd's own restarts during this outage.
     pub restarts: Option<AutoRestarts>,
     pub runs: RunHistory,
@@ -130,7 +131,7 @@ impl SubjectFacts {
 
     /// Whether some agent reports a fault, although a quorum sees the subject up.
     pub const fn has_dissent(&self) -> bool {
-        matches!(self.next, NextAction::Votes { .. }) && self.health.is_up() && self.fault.is_none()
+        matches!(self.next_action, NextAction::Votes { .. }) && self.health.is_up() && self.fault.is_none()
     }
 
     /// [`Self::fault`], unless that is a single crash after which the service runs again.
@@ -145,8 +146,10 @@ impl SubjectFacts {
 
     /// Whether nothing will get better without a person. Every message that asks a person to act is based on this.
     pub fn needs_person(&self) -> bool {
-        let is_planned = matches!(self.plan, Some(PlannedRepair::Restart { .. } | PlannedRepair::Runbook { .. }));
-        (self.next.needs_person() && !is_planned) || self.setbacks.iter().any(|setback| setback.needs_person(self))
+        let is_planned =
+            matches!(self.planned_repair, Some(PlannedRepair::Restart { .. } | PlannedRepair::Runbook { .. }));
+        (self.next_action.needs_person() && !is_planned)
+            || self.setbacks.iter().any(|setback| setback.needs_person(self))
     }
 }
 
@@ -249,6 +252,7 @@ pub enum NextAction {
 }
 
 impl NextAction {
+    /// Whether the subject will stay as it is until a person acts.
     pub fn needs_person(&self) -> bool {
         match self {
             Self::Nothing | Self::Step | Self::Unconfirmed | Self::Slot { .. } | Self::Runbook => false,
@@ -260,7 +264,7 @@ impl NextAction {
     }
 
     /// Whether zeta-bft is repairing the subject.
-    pub const fn is_repair(&self) -> bool {
+    pub const fn is_repairing(&self) -> bool {
         matches!(self, Self::Step | Self::Runbook)
     }
 }
@@ -379,13 +383,15 @@ pub enum UndoResult {
 }
 
 impl Setback {
+    /// Whether this setback still needs a person: while the hold after a failed undo lasts, or while the subject's
+    /// problem remains. A failed runbook needs none while another repair is under way.
     fn needs_person(&self, subject: &SubjectFacts) -> bool {
         match self.kind {
             SetbackKind::PageStep => false,
             SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => subject.is_held,
             SetbackKind::Stopped | SetbackKind::Copied { .. } => !subject.health.is_up(),
             SetbackKind::RunbookFailed { .. } => {
-                !subject.next.is_repair() && (subject.needs_runbook || !subject.health.is_up())
+                !subject.next_action.is_repairing() && (subject.needs_runbook || !subject.health.is_up())
             }
         }
     }

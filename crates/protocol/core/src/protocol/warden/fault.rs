@@ -34,7 +34,7 @@ enum FaultDetail {
 
 impl Fault {
     /// This fault of k3s, as the agents report it when they ask for a trial restart.
-    pub(super) const fn to_unexplained(self) -> Self {
+    pub(super) const fn into_unexplained(self) -> Self {
         Self { class: Some(FaultClass::Broken), reason: Reason::CannotSee, ..self }
     }
 
@@ -55,7 +55,8 @@ impl Fault {
         Some(Self { class: FaultClass::from_word(class), reason: Reason::from_word(reason)?, detail })
     }
 
-    /// The fault in one agent's verdict. A k3s that works but needs attention has one too.
+    /// The fault in one agent's verdict. A k3s that works but needs attention has one too. All crashes that a restart
+    /// may fix get the same reason, so that they count as one fault.
     pub(super) fn from_verdict(kind: &SubjectKind, verdict: &Attestation) -> Option<Self> {
         let is_k3s = *kind == SubjectKind::K3s;
         if reported_fault(verdict).is_none() && !(is_k3s && verdict.reason.calls_human()) {
@@ -86,7 +87,7 @@ impl Fault {
         if let Some(exact) = reports.clone().find(|fault| has_quorum(&|other| other == *fault)) {
             return Some(exact);
         }
-        reports.map(Self::symptom).find(|fault| has_quorum(&|other| other.symptom() == *fault))
+        reports.map(Self::without_detail).find(|fault| has_quorum(&|other| other.without_detail() == *fault))
     }
 
     /// Whether there is evidence that these are two faults. The details decide if both are known, because one cause
@@ -94,7 +95,7 @@ impl Fault {
     pub fn differs_from(self, other: Self) -> bool {
         match self.detail.zip(other.detail) {
             Some((one, other)) => one != other,
-            None => self.symptom() != other.symptom(),
+            None => self.without_detail() != other.without_detail(),
         }
     }
 
@@ -112,6 +113,7 @@ impl Fault {
         self.detail == Some(FaultDetail::FirstLogin)
     }
 
+    /// What the verdicts that report this fault mean for a subject of this `kind`.
     pub fn meaning(self, kind: &SubjectKind) -> VerdictMeaning {
         let verdict = match self.class {
             None => Verdict::Up,
@@ -126,7 +128,7 @@ impl Fault {
     }
 
     /// This fault without its detail.
-    fn symptom(self) -> Self {
+    fn without_detail(self) -> Self {
         Self { detail: None, ..self }
     }
 }
@@ -153,9 +155,12 @@ impl Subject {
             return None;
         }
 
+        // A restart ends the run with a signal of its own, and resets the result, which then reads as status 0.
+        if unit.job_pending {
+            return None;
+        }
+
         match unit.last_exit {
-            // A restart ends the run with a signal of its own, and resets the result, which then reads as status 0.
-            _ if unit.job_pending => None,
             LastExit::Code(0) => None,
             LastExit::Signal(signal) => Some(FaultDetail::Signal(signal)),
             LastExit::Code(code) => (self.policy.kind != SubjectKind::K3s).then_some(FaultDetail::ExitCode(code)),
@@ -167,16 +172,17 @@ impl Subject {
 impl<C: StatementCodec> Warden<C> {
     /// The fault that a quorum reports now, or the crash loop that systemd shows.
     pub(super) fn current_fault(&self, subject: &Subject) -> Option<Fault> {
-        let read = |verdict: &Attestation| Fault::from_verdict(&subject.policy.kind, verdict);
+        let fault_in = |verdict: &Attestation| Fault::from_verdict(&subject.policy.kind, verdict);
         let fault = if self.kernel.is_crash_looping(subject) {
             Fault::CRASH
         } else {
-            let reports = subject.verdicts.values().filter_map(|latest| read(&latest.attestation));
-            Fault::find_agreed(reports, |supports| {
-                self.kernel.quorum_reports(subject, |verdict| read(verdict).is_some_and(supports))
+            let reports = subject.verdicts.values().filter_map(|latest| fault_in(&latest.attestation));
+            Fault::find_agreed(reports, |is_same_fault| {
+                self.kernel.quorum_reports(subject, |verdict| fault_in(verdict).is_some_and(is_same_fault))
             })?
         };
 
+        // The detail of a plain crash comes from systemd: the exit status or the signal.
         Some(if fault == Fault::CRASH { Fault { detail: subject.exit_detail(), ..fault } } else { fault })
     }
 }

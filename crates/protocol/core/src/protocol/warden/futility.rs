@@ -20,10 +20,10 @@ impl Subject {
 
 impl<C: StatementCodec> Warden<C> {
     /// Whether this step cannot change anything, judging by the unit's state and the votes in `tally`.
-    pub(super) fn is_futile(&self, subject: &Subject, step: Rung, tally: &VoteTally<'_>) -> bool {
+    pub(super) fn is_step_futile(&self, subject: &Subject, step: Rung, tally: &VoteTally<'_>) -> bool {
         match subject.policy.ladder.get(step.0 as usize).map(|step| &step.action) {
             // With nothing to reset, it would only repeat the restart that did not help.
-            Some(Action::ResetFailed) => !subject.is_failed() && subject.follows_a_restart(step),
+            Some(Action::ResetFailed) => !subject.is_unit_failed() && subject.follows_a_restart(step),
             // Votes blame an update whenever a copy exists and the failing CLI differs from it.
             Some(Action::Rollback { .. }) => {
                 !self.quorum_votes_match(tally, |verdict| verdict.blames_update())

@@ -8,10 +8,10 @@
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
 
-pub use crate::protocol::kernel::{FleetHold, GateStatus};
+pub use crate::protocol::kernel::{FleetGateStatus, FleetHold};
 
-use super::moves::Move;
-use super::{EpisodeState, PageCause, RecoveredJournal, Subject, VOTABLE, Warden};
+use super::moves::EpisodeMove;
+use super::{EpisodeState, PageCause, RecoveredJournal, Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{ActionPhase, RunningAction};
 use crate::protocol::evidence::{FaultClass, UnitReading};
@@ -89,14 +89,15 @@ pub struct NodeAbsence {
     pub count: u32,
 }
 
+/// Holds back the repair of a running k3s until the fleet grants a slot, or the operator overrides that.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct SlotGate {
     /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s.
     k3s: Option<SubjectName>,
     grant: Option<SlotGrant>,
     /// The operator's permission to repair without a slot.
-    overridden: Option<SlotGrant>,
-    last_restart: u64,
+    operator_override: Option<SlotGrant>,
+    last_restart_seq: u64,
     blocker: Option<String>,
     fleet: FleetFacts,
 }
@@ -120,9 +121,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once.
     pub(super) fn join_fleet(&mut self, last_restart: u64) {
         let k3s = self.subjects().find(|subject| subject.policy.kind == SubjectKind::K3s);
-        self.gate = Some(SlotGate {
+        self.fleet_gate = Some(SlotGate {
             k3s: k3s.map(|subject| subject.name.clone()),
-            last_restart,
+            last_restart_seq: last_restart,
             fleet: FleetFacts { reported_at: self.now(), reachable_at: self.now(), ..FleetFacts::default() },
             ..SlotGate::default()
         });
@@ -130,10 +131,10 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Stores a report from the fleet process, and returns the status that it needs to decide on this node's slot.
     /// Returns `None` without a fleet, while the warden is starting, or if the journal is unusable.
-    pub(super) fn handle_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
-        let status = self.gate_status();
+    pub(super) fn handle_fleet_report(&mut self, report: FleetReport) -> Option<FleetGateStatus> {
+        let status = self.fleet_gate_status();
         let now = self.now();
-        let gate = self.gate.as_mut()?;
+        let gate = self.fleet_gate.as_mut()?;
 
         if report.cleared.contains(&PageCause::FleetUnreachable) {
             gate.fleet.reachable_at = now;
@@ -142,6 +143,7 @@ impl<C: StatementCodec> Warden<C> {
         gate.fleet.reported_at = now;
         gate.blocker = report.blocker;
         gate.fleet.cleared = Some(report.cleared);
+        // Ignore a grant that would last longer than any grant may.
         if let Some(grant) = report.grant
             && grant.until <= now + GRANT_LIFE
         {
@@ -152,117 +154,120 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Lets the k3s repair that is waiting for a fleet slot (its turn among the nodes) run without one. Returns its
     /// episode.
-    pub(super) fn override_slot(&mut self) -> Result<EpisodeId, String> {
-        let waiting =
-            self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.kernel.journal().damage.is_none());
+    pub(super) fn override_fleet_slot(&mut self) -> Result<EpisodeId, String> {
+        let waiting = self
+            .gated_subject()
+            .filter(|subject| self.awaits_fleet_slot(subject) && self.kernel.journal().damage.is_none());
         let episode = waiting.ok_or("no repair on this node is waiting for a fleet slot")?.episode.id;
-        if let Some(gate) = &mut self.gate {
-            gate.overridden = Some(SlotGrant { episode, until: self.kernel.now() + OVERRIDE_TTL });
+        if let Some(gate) = &mut self.fleet_gate {
+            gate.operator_override = Some(SlotGrant { episode, until: self.kernel.now() + OVERRIDE_TTL });
         }
         Ok(episode)
     }
 
-    fn gate_status(&self) -> Option<GateStatus> {
-        let gate = self.gate.as_ref()?;
+    /// The state of this node's k3s, from which the fleet process decides on its slot. `None` without a fleet, or while
+    /// the journal is unusable.
+    fn fleet_gate_status(&self) -> Option<FleetGateStatus> {
+        let gate = self.fleet_gate.as_ref()?;
         if !self.kernel.journal().is_usable() {
             return None;
         }
         let Some(k3s) = self.gated_subject() else {
-            return Some(GateStatus { at: self.now(), ..GateStatus::default() });
+            return Some(FleetGateStatus { at: self.now(), ..FleetGateStatus::default() });
         };
 
         let committed = k3s.state.is_committed();
-        Some(GateStatus {
+        Some(FleetGateStatus {
             at: self.now(),
             episode: k3s.episode.id,
-            wants_slot: self.awaits_slot(k3s) && self.lacks_grant(k3s),
-            acting: (committed && k3s.state.class() != Some(FaultClass::Crash))
+            wants_slot: self.awaits_fleet_slot(k3s) && self.lacks_slot_grant(k3s),
+            is_repairing: (committed && k3s.state.class() != Some(FaultClass::Crash))
                 || self.kernel.runbooks().may_act_on(&k3s.name),
-            last_restart: gate.last_restart,
-            healthy: !committed
+            last_restart: gate.last_restart_seq,
+            is_healthy: !committed
                 && self.kernel.unit_reading(k3s) == Some(UnitReading::Running)
                 && self.quorum_reports_working(k3s)
-                && !VOTABLE.iter().any(|class| self.kernel.quorum_reports_down(k3s, *class)),
+                && !VOTABLE_CLASSES.iter().any(|class| self.kernel.quorum_reports_down(k3s, *class)),
         })
     }
 
     /// The k3s subject whose repairs need a fleet slot. `None` without a fleet or without k3s.
     fn gated_subject(&self) -> Option<&Subject> {
-        self.kernel.subjects().get(self.gate.as_ref()?.k3s.as_ref()?)
+        self.kernel.subjects().get(self.fleet_gate.as_ref()?.k3s.as_ref()?)
     }
 
     /// Whether the subject has a confirmed fault, but lacks the fleet slot that the repair needs.
-    pub(super) fn is_gated(&self, subject: &Subject) -> bool {
+    pub(super) fn is_certified_without_slot(&self, subject: &Subject) -> bool {
         matches!(&subject.state, EpisodeState::Certified(certified) if certified.class != FaultClass::Crash)
-            && self.lacks_grant(subject)
+            && self.lacks_slot_grant(subject)
     }
 
     /// Whether the subject's restart must still wait for permission. This applies only to k3s on a fleet node, which
     /// needs either a grant from the fleet process or an operator's override.
-    pub(super) fn lacks_grant(&self, subject: &Subject) -> bool {
-        let Some(gate) = &self.gate else { return false };
+    pub(super) fn lacks_slot_grant(&self, subject: &Subject) -> bool {
+        let Some(gate) = &self.fleet_gate else { return false };
         let opens = |grant: &SlotGrant| grant.episode == subject.episode.id && self.now() < grant.until;
-        subject.policy.kind == SubjectKind::K3s && !gate.grant.iter().chain(&gate.overridden).any(opens)
+        subject.policy.kind == SubjectKind::K3s && !gate.grant.iter().chain(&gate.operator_override).any(opens)
     }
 
     /// Whether the subject's repair has passed every other check and is waiting for a fleet slot.
-    pub(super) fn awaits_slot(&self, subject: &Subject) -> bool {
-        let step_waits = self.gate.is_some()
+    pub(super) fn awaits_fleet_slot(&self, subject: &Subject) -> bool {
+        let step_waits = self.fleet_gate.is_some()
             && matches!(subject.state, EpisodeState::Certified(_))
             && subject.reason == StateReason::FleetSlot;
-        let runbook_waits = self.runbooks.wants_slot.as_ref() == Some(&subject.name);
+        let runbook_waits = self.runbook_proposer.subject_awaiting_slot.as_ref() == Some(&subject.name);
         step_waits || runbook_waits
     }
 
     /// Records a runbook's action on a running k3s as a restart. The node then keeps its fleet slot, which limits how
     /// many nodes restart k3s at once, until k3s is healthy.
     pub(super) fn note_runbook_restart(&mut self, name: &SubjectName, class: FaultClass, intent: u64) {
-        if let Some(gate) = &mut self.gate
+        if let Some(gate) = &mut self.fleet_gate
             && gate.k3s.as_ref() == Some(name)
             && class != FaultClass::Crash
         {
-            gate.last_restart = intent;
+            gate.last_restart_seq = intent;
         }
     }
 
     /// Returns the transition that marks the subject as waiting for this node's turn to restart k3s (a fleet slot), or
     /// `None` if it is already waiting.
-    pub(super) fn gated_move(&self, subject: &Subject) -> Option<Move> {
-        if self.awaits_slot(subject) {
+    pub(super) fn await_slot_move(&self, subject: &Subject) -> Option<EpisodeMove> {
+        if self.awaits_fleet_slot(subject) {
             return None;
         }
-        Some(Move::To(subject.state.clone(), StateReason::FleetSlot))
+        Some(EpisodeMove::EnterState(subject.state.clone(), StateReason::FleetSlot))
     }
 
     /// Keeps a confirmed k3s fault from expiring while this node waits for its turn to restart (a fleet slot). An
     /// expired fault would be challenged again, which would delay other subjects because challenges run one at a time.
     pub(super) fn extend_wait_for_slot(&mut self) {
         let Some(k3s) = self.gated_subject() else { return };
-        if !self.awaits_slot(k3s) {
+        if !self.awaits_fleet_slot(k3s) {
             return;
         }
 
         let name = k3s.name.clone();
         let deadline = self.now() + self.policy.timing.act_timeout;
-        if let Some(certified) = self.kernel.certified_mut(&name) {
+        if let Some(certified) = self.kernel.certified_fault_mut(&name) {
             certified.deadline = deadline;
         }
     }
 
     /// Updates the fleet's restart gate at the end of each [`Warden::step`]. Drops the permission to restart k3s
     /// (`grant`) once it is not needed, and records finished k3s restarts.
-    pub(super) fn update_gate(&mut self) {
+    pub(super) fn update_fleet_gate(&mut self) {
         let Some(k3s) = self.gated_subject() else { return };
         let state = k3s.state.clone();
-        let waits = self.awaits_slot(k3s);
-        let Some(gate) = &mut self.gate else { return };
+        let waits = self.awaits_fleet_slot(k3s);
+        let Some(gate) = &mut self.fleet_gate else { return };
 
         if !waits {
             gate.grant = None;
         }
         if !waits && !matches!(state, EpisodeState::Suspect | EpisodeState::Challenged(_) | EpisodeState::Certified(_))
         {
-            gate.overridden = None;
+            gate.operator_override = None;
         }
         if let EpisodeState::Acting(RunningAction {
             phase: ActionPhase::Closing { aborted: false, .. },
@@ -272,16 +277,16 @@ impl<C: StatementCodec> Warden<C> {
         }) = state
             && class != FaultClass::Crash
         {
-            gate.last_restart = intent;
+            gate.last_restart_seq = intent;
         }
     }
 
     /// Why the fleet has granted no slot, if the fleet process has said so.
-    pub(super) fn slot_blocker(&self) -> Option<String> {
-        self.gate.as_ref()?.blocker.clone()
+    pub(super) fn fleet_slot_blocker(&self) -> Option<String> {
+        self.fleet_gate.as_ref()?.blocker.clone()
     }
 
     pub(super) fn fleet_facts(&self) -> Option<FleetFacts> {
-        self.gate.as_ref().map(|gate| gate.fleet.clone())
+        self.fleet_gate.as_ref().map(|gate| gate.fleet.clone())
     }
 }

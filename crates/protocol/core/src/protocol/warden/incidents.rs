@@ -10,7 +10,7 @@
 //!   ends.
 
 use super::fault::Fault;
-use super::moves::Move;
+use super::moves::EpisodeMove;
 use super::{EpisodeState, RecoveredJournal, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::SubjectKind;
@@ -36,19 +36,19 @@ pub(super) struct RepairHistory {
     /// The last fault that was seen in this incident. It stays known while the unit restarts.
     pub(super) fault: Option<Fault>,
     /// The last fault of the previous incident, until this one has a fault.
-    previous: Option<Fault>,
+    previous_fault: Option<Fault>,
     /// The first fault of this incident that the ladder could repair.
     first_repairable: Option<Fault>,
     /// The faults for which a step or a runbook has recently started, oldest first.
-    repaired: Vec<(Fault, Timestamp)>,
-    aftermath: Aftermath,
+    repaired_faults: Vec<(Fault, Timestamp)>,
+    aftermath: RepairAftermath,
     /// Whether a ladder step has run in this incident.
     pub(super) has_run_step: bool,
 }
 
 /// How the subject has done since its last repair began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Aftermath {
+enum RepairAftermath {
     /// There was no repair, or a later incident has been given its own steps.
     #[default]
     Settled,
@@ -64,14 +64,16 @@ enum Aftermath {
 }
 
 impl Incidents {
+    /// Whether an incident is open, or the subject has not yet recovered from its last repair.
     pub(super) fn awaits_recovery(&self) -> bool {
-        self.is_open || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Ran | Aftermath::Worked)
+        self.is_open
+            || matches!(self.repairs.aftermath, RepairAftermath::Down | RepairAftermath::Ran | RepairAftermath::Worked)
     }
 
     /// Notes the present fault. Returns whether it is the first since a recovery from a different one.
     fn record_fault(&mut self, seen: Fault) -> bool {
         let repairs = &mut self.repairs;
-        let follows_another = repairs.previous.take().is_some_and(|previous| previous.differs_from(seen));
+        let follows_another = repairs.previous_fault.take().is_some_and(|previous| previous.differs_from(seen));
         let fault = repairs.fault.map_or(seen, |known| known.updated_with(seen));
         repairs.fault = Some(fault);
 
@@ -84,33 +86,34 @@ impl Incidents {
 
 impl RepairHistory {
     fn has_recovered(&self) -> bool {
-        matches!(self.aftermath, Aftermath::Recovered { .. })
+        matches!(self.aftermath, RepairAftermath::Recovered { .. })
     }
 
     /// Whether the subject has worked since its last repair, and now has another fault than that repair was for.
     pub(super) fn has_new_fault_since_repair(&self) -> bool {
         let Some(fault) = self.fault else { return false };
-        let Some((last_repaired, _)) = self.repaired.last() else { return false };
+        let Some((last_repaired, _)) = self.repaired_faults.last() else { return false };
 
-        let has_worked = self.has_recovered() || self.aftermath == Aftermath::Worked;
+        let has_worked = self.has_recovered() || self.aftermath == RepairAftermath::Worked;
         has_worked && fault.differs_from(*last_repaired)
     }
 
+    /// Whether this incident has a new kind of fault, and so gets back the steps that earlier incidents used.
     fn deserves_new_steps(&self) -> bool {
         self.first_repairable.is_some_and(|first| self.renews_steps_for(first))
     }
 
     /// Whether the steps will be renewed once the agents ask for a trial restart for the present fault.
     pub(super) fn will_renew_steps_for_trial(&self) -> bool {
-        let first = self.first_repairable.or(self.fault.map(Fault::to_unexplained));
+        let first = self.first_repairable.or(self.fault.map(Fault::into_unexplained));
         first.is_some_and(|first| self.renews_steps_for(first))
     }
 
     /// Whether an incident whose first repairable fault is `first` gets the used steps back. The subject must have
     /// recovered, and the fault must differ from every fault that was recently repaired.
     fn renews_steps_for(&self, first: Fault) -> bool {
-        let is_new = self.repaired.iter().all(|(repaired, _)| first.differs_from(*repaired));
-        self.has_recovered() && !self.repaired.is_empty() && is_new
+        let is_new = self.repaired_faults.iter().all(|(repaired, _)| first.differs_from(*repaired));
+        self.has_recovered() && !self.repaired_faults.is_empty() && is_new
     }
 }
 
@@ -118,7 +121,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Reads from the receipts which fault k3s's used steps were for. Other subjects keep no steps after a recovery.
     pub(super) fn recover_incidents(&mut self, name: &SubjectName, recovered: &RecoveredJournal) {
         let subject = self.subject(name);
-        if subject.policy.kind != SubjectKind::K3s || !subject.ledger.has_tried_any() {
+        if subject.policy.kind != SubjectKind::K3s || !subject.ledger.has_tried_any_step() {
             return;
         }
 
@@ -127,11 +130,11 @@ impl<C: StatementCodec> Warden<C> {
         let last_repaired = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt));
 
         let now = self.now();
-        let repairs = &mut self.plan_mut(name).incidents.repairs;
+        let repairs = &mut self.proposer_state_mut(name).incidents.repairs;
         if let Some(fault) = last_repaired {
-            repairs.repaired.push((fault, now));
+            repairs.repaired_faults.push((fault, now));
         }
-        repairs.aftermath = Aftermath::Down;
+        repairs.aftermath = RepairAftermath::Down;
     }
 
     /// The fault in the votes of a receipt, if it is the start of a ladder step on `subject`.
@@ -142,19 +145,20 @@ impl<C: StatementCodec> Warden<C> {
 
         let votes = receipt.certificate.as_ref()?.votes.iter();
         let votes = votes.filter_map(|envelope| Codec::<Vote>::decode(self.kernel.codec(), &envelope.payload).ok());
-        let read = |vote: Vote| {
+        let vendor_and_fault = |vote: Vote| {
             let member = self.kernel.roster().member(&vote.header.persona)?;
             Some((&member.vendor, Fault::from_verdict(&subject.policy.kind, &vote.attestation)?))
         };
-        let faults: Vec<_> = votes.filter_map(read).collect();
+        let faults: Vec<_> = votes.filter_map(vendor_and_fault).collect();
 
-        Fault::find_agreed(faults.iter().map(|(_, fault)| *fault), |supports| {
-            let supporters = faults.iter().filter(|(_, fault)| supports(*fault)).map(|(vendor, _)| *vendor);
+        Fault::find_agreed(faults.iter().map(|(_, fault)| *fault), |is_same_fault| {
+            let supporters = faults.iter().filter(|(_, fault)| is_same_fault(*fault)).map(|(vendor, _)| *vendor);
             self.kernel.all_voters().count(supporters).is_quorum()
         })
     }
 
-    /// Begins incidents, and notes their faults.
+    /// Opens an incident for each subject that is down, records its fault, and tracks how far it has come since its
+    /// last repair. A different fault after a recovery lets the subject's runbooks start again.
     pub(super) fn track_incidents(&mut self) {
         if !self.kernel.journal().is_usable() {
             return;
@@ -162,10 +166,12 @@ impl<C: StatementCodec> Warden<C> {
 
         let assess = |subject: &Subject| {
             let fault = self.current_fault(subject);
-            let aftermath = match subject.plan.incidents.repairs.aftermath {
+            let aftermath = match subject.proposer.incidents.repairs.aftermath {
                 unchanged if fault.is_some() => unchanged,
-                Aftermath::Down if self.works_steadily(subject) => Aftermath::Ran,
-                Aftermath::Ran if subject.plan.downtime.is_up_for(MIN_WORKING_RUN, self.now()) => Aftermath::Worked,
+                RepairAftermath::Down if self.works_steadily(subject) => RepairAftermath::Ran,
+                RepairAftermath::Ran if subject.proposer.downtime.is_up_for(MIN_WORKING_RUN, self.now()) => {
+                    RepairAftermath::Worked
+                }
                 unchanged => unchanged,
             };
             (subject.name.clone(), fault, aftermath)
@@ -173,11 +179,11 @@ impl<C: StatementCodec> Warden<C> {
         let assessed: Vec<_> = self.subjects().map(assess).collect();
 
         let mut with_new_fault = Vec::new();
-        for (plan, (name, fault, aftermath)) in self.kernel.plans_mut().zip(assessed) {
-            plan.incidents.is_open |= plan.downtime.since.is_some();
-            plan.incidents.repairs.aftermath = aftermath;
+        for (proposer, (name, fault, aftermath)) in self.kernel.proposer_states_mut().zip(assessed) {
+            proposer.incidents.is_open |= proposer.downtime.down_since.is_some();
+            proposer.incidents.repairs.aftermath = aftermath;
             if let Some(fault) = fault
-                && plan.incidents.record_fault(fault)
+                && proposer.incidents.record_fault(fault)
             {
                 with_new_fault.push(name);
             }
@@ -191,46 +197,56 @@ impl<C: StatementCodec> Warden<C> {
     /// Records the fault for which a ladder step or a runbook has just started.
     pub(super) fn note_repair_start(&mut self, name: &SubjectName) {
         let now = self.now();
-        let memory = self.policy.timing.ladder_reset;
-        let repairs = &mut self.plan_mut(name).incidents.repairs;
-        repairs.aftermath = Aftermath::Down;
+        let remember_for = self.policy.timing.ladder_reset;
+        let repairs = &mut self.proposer_state_mut(name).incidents.repairs;
+        repairs.aftermath = RepairAftermath::Down;
 
         let fault = repairs.fault;
-        repairs.repaired.retain(|(earlier, at)| Some(*earlier) != fault && now < *at + memory);
+        repairs.repaired_faults.retain(|(earlier, at)| Some(*earlier) != fault && now < *at + remember_for);
         if let Some(fault) = fault {
-            repairs.repaired.push((fault, now));
+            repairs.repaired_faults.push((fault, now));
         }
     }
 
     /// Closes the incident of a subject that has recovered, and records whether its last repair gets the credit.
     pub(super) fn end_incident(&mut self, name: &SubjectName) {
-        let has_credit = !self.subject(name).plan.has_lost_credit;
-        let incidents = &mut self.plan_mut(name).incidents;
+        let has_credit = !self.subject(name).proposer.has_step_lost_credit;
+        let incidents = &mut self.proposer_state_mut(name).incidents;
         if !incidents.awaits_recovery() {
             return;
         }
 
         let aftermath = match incidents.repairs.aftermath {
-            Aftermath::Down | Aftermath::Ran | Aftermath::Worked => Aftermath::Recovered { has_credit },
+            RepairAftermath::Down | RepairAftermath::Ran | RepairAftermath::Worked => {
+                RepairAftermath::Recovered { has_credit }
+            }
             unchanged => unchanged,
         };
-        let repaired = std::mem::take(&mut incidents.repairs.repaired);
-        incidents.repairs =
-            RepairHistory { previous: incidents.repairs.fault, repaired, aftermath, ..RepairHistory::default() };
+        let repaired = std::mem::take(&mut incidents.repairs.repaired_faults);
+        incidents.repairs = RepairHistory {
+            previous_fault: incidents.repairs.fault,
+            repaired_faults: repaired,
+            aftermath,
+            ..RepairHistory::default()
+        };
         incidents.is_open = false;
 
-        self.renew_datastore_copy(name);
+        self.allow_new_datastore_copy(name);
     }
 
     /// The transition for a subject that has recovered from its last repair, and now has a different fault. It ends the
     /// judgement of that repair, or gives k3s its used steps back.
-    pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<Move> {
-        let repairs = &subject.plan.incidents.repairs;
-        let Aftermath::Recovered { has_credit } = repairs.aftermath else { return None };
+    pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<EpisodeMove> {
+        let repairs = &subject.proposer.incidents.repairs;
+        let RepairAftermath::Recovered { has_credit } = repairs.aftermath else { return None };
 
         match subject.state {
             EpisodeState::Settling { .. } if repairs.has_new_fault_since_repair() => {
-                Some(Move::EndJudgement(if has_credit { StateReason::Recovered } else { StateReason::RecoveredLater }))
+                Some(EpisodeMove::EndJudgement(if has_credit {
+                    StateReason::Recovered
+                } else {
+                    StateReason::RecoveredLater
+                }))
             }
             EpisodeState::Healthy
             | EpisodeState::Suspect
@@ -238,10 +254,10 @@ impl<C: StatementCodec> Warden<C> {
             | EpisodeState::Challenged(_)
             | EpisodeState::Certified(_) => {
                 let is_due = subject.policy.kind == SubjectKind::K3s
-                    && subject.ledger.has_tried_any()
+                    && subject.ledger.has_tried_any_step()
                     && repairs.deserves_new_steps()
                     && !self.kernel.runbooks().blocks_ladder(&subject.name);
-                is_due.then_some(Move::RenewSteps)
+                is_due.then_some(EpisodeMove::RenewSteps)
             }
             _ => None,
         }
@@ -250,35 +266,35 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the current step has run in this incident, and the unit has not worked since. That happens when it was
     /// restarted after a crash, and then never passes its probe.
     pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
-        let repairs = &subject.plan.incidents.repairs;
+        let repairs = &subject.proposer.incidents.repairs;
         subject.policy.kind == SubjectKind::Unit
             && subject.ledger.has_tried(subject.episode.rung)
             && repairs.has_run_step
-            && repairs.aftermath == Aftermath::Down
+            && repairs.aftermath == RepairAftermath::Down
     }
 
     /// Whether the subject has recovered from its last repair, and no quorum has named a fault since. An exit then does
     /// not yet show that the repair failed.
     pub(super) fn awaits_new_fault(&self, subject: &Subject) -> bool {
-        let repairs = &subject.plan.incidents.repairs;
+        let repairs = &subject.proposer.incidents.repairs;
         repairs.has_recovered() && repairs.fault.is_none()
     }
 
     /// Ends the judgement of a repair from which the subject has recovered. As after any recovery, a ladder that was
     /// used up starts over.
-    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: StateReason) {
+    pub(super) fn end_repair_judgement(&mut self, name: &SubjectName, reason: StateReason) {
         if self.subject(name).needs_new_ladder() {
             self.kernel.restart_ladder(name);
         }
-        self.plan_mut(name).retries = None;
+        self.proposer_state_mut(name).retries = None;
         self.start_episode(name);
         self.enter_state(name, EpisodeState::Healthy, reason);
     }
 
     /// Gives a new incident the whole ladder, in a new episode.
     pub(super) fn renew_steps(&mut self, name: &SubjectName) {
-        self.plan_mut(name).incidents.repairs.aftermath = Aftermath::Settled;
+        self.proposer_state_mut(name).incidents.repairs.aftermath = RepairAftermath::Settled;
         self.kernel.restart_ladder(name);
-        self.end_judgement(name, StateReason::NewIncident);
+        self.end_repair_judgement(name, StateReason::NewIncident);
     }
 }

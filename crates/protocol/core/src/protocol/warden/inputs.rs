@@ -1,6 +1,6 @@
 //! Passes each input to the kernel, and passes the kernel's result on to the proposers.
 //!
-//! Only this module has the kernel's [`Trusted`] token, so it is part of what the safety rules rest on.
+//! Only this module has the kernel's [`TrustedInput`] token, so it is part of what the safety rules rest on.
 
 use super::WardenOptions;
 use super::facts::health::TrackedFacts;
@@ -9,13 +9,13 @@ use super::runbooks::RunbookProposer;
 use super::{ActionError, Attempt, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::ActionPhase;
-use crate::protocol::kernel::{Kernel, KernelConfig, StartedKernel, Trusted};
+use crate::protocol::kernel::{Kernel, KernelConfig, StartedKernel, TrustedInput};
 use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::Timestamp;
 
-/// Wraps the kernel's [`Trusted`] token in a private field, so that no other module of the warden can use it.
+/// Wraps the kernel's [`TrustedInput`] token in a private field, so that no other module of the warden can use it.
 #[derive(Clone, Copy)]
-pub(super) struct SealedToken(Trusted);
+pub(super) struct SealedToken(TrustedInput);
 
 impl<C: StatementCodec> Warden<C> {
     /// Starts a warden from a recovered journal. The returned effects append the BOOT record. Once that record is on
@@ -23,9 +23,9 @@ impl<C: StatementCodec> Warden<C> {
     pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
         let WardenConfig { key, roster, policy, boot, codec, entropy, recovered, options } = config;
         let grace_until = now + policy.timing.resume_grace;
-        let plan = ProposerState {
-            challenge_from: grace_until,
-            observed: TrackedFacts::new(now, wall_ms),
+        let proposer = ProposerState {
+            no_challenge_before: grace_until,
+            tracked: TrackedFacts::new(now, wall_ms),
             ..ProposerState::default()
         };
 
@@ -41,7 +41,8 @@ impl<C: StatementCodec> Warden<C> {
             codec,
             entropy,
         };
-        let StartedKernel { kernel, trusted, interrupted } = Kernel::start(config, &recovered, &plan, now, wall_ms);
+        let StartedKernel { kernel, trusted, interrupted_command: interrupted } =
+            Kernel::start(config, &recovered, &proposer, now, wall_ms);
 
         let mut warden = Self {
             kernel,
@@ -52,18 +53,18 @@ impl<C: StatementCodec> Warden<C> {
             grace_until,
             mass_accusation: None,
             blind_since: None,
-            gate: None,
-            runbooks: RunbookProposer::default(),
+            fleet_gate: None,
+            runbook_proposer: RunbookProposer::default(),
         };
-        warden.recover_plans(&recovered);
+        warden.recover_proposer_states(&recovered);
         warden.handle_command_end(interrupted);
-        warden.init_runbook_cases(options.quote);
+        warden.init_runbook_votings(options.quote_untrusted);
         if let Some(fleet) = options.fleet {
             warden.join_fleet(fleet.last_restart);
             warden.kernel.set_fleet_hold(trusted, fleet.hold);
         }
 
-        warden.propose();
+        warden.run_proposers();
         let effects = warden.kernel.take_effects(trusted);
         (warden, effects)
     }
@@ -71,7 +72,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Processes one input at `now` and returns the effects to carry out. `wall_ms` is Unix time, used only for the
     /// length of holds and for display; no safety rule reads it.
     pub fn step(&mut self, now: Timestamp, wall_ms: u64, input: WardenInput) -> Vec<WardenEffect> {
-        self.step_with(now, wall_ms, input, Self::propose)
+        self.step_with(now, wall_ms, input, Self::run_proposers)
     }
 
     /// Handles one input, and then calls `propose` unless the input is only stored. Returns the effects to carry out.
@@ -93,6 +94,7 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.take_effects(trusted)
     }
 
+    /// Passes `input` to the kernel or to its handler, and replies if a caller waits.
     fn handle_input(&mut self, now: Timestamp, input: WardenInput) {
         let SealedToken(trusted) = self.token;
         match input {
@@ -102,8 +104,8 @@ impl<C: StatementCodec> Warden<C> {
                 self.continue_actions();
             }
             WardenInput::UnitChanged { subject, state } => {
-                if self.kernel.set_unit(trusted, &subject, state) {
-                    self.follow_new_run(&subject);
+                if self.kernel.record_unit_state(trusted, &subject, state) {
+                    self.handle_new_run(&subject);
                 }
                 let end = self.kernel.end_step_if_complete(&subject);
                 self.handle_step_end(end);
@@ -121,9 +123,9 @@ impl<C: StatementCodec> Warden<C> {
             WardenInput::SessionWanted { peer, request, reply } => {
                 self.kernel.open_session(trusted, &peer, &request, reply);
             }
-            WardenInput::Submitted(envelope) => self.kernel.handle_statement(trusted, &envelope),
-            WardenInput::ProofSubmitted(proof) => self.kernel.handle_proof(trusted, proof),
-            WardenInput::ReceiptShown(envelope) => self.kernel.check_for_rollback(trusted, &envelope),
+            WardenInput::StatementSubmitted(envelope) => self.kernel.handle_statement(trusted, &envelope),
+            WardenInput::ProofSubmitted(proof) => self.kernel.handle_equivocation_proof(trusted, proof),
+            WardenInput::SavedReceiptSubmitted(envelope) => self.kernel.check_for_rollback(trusted, &envelope),
             WardenInput::BallotCast { pid, report, reply } => {
                 match self.kernel.accept_ballot(trusted, now, pid, *report) {
                     Ok((persona, ballot)) => {
@@ -135,7 +137,7 @@ impl<C: StatementCodec> Warden<C> {
             }
 
             // A challenged process.
-            WardenInput::ChallengeLeft { pid, nonce } => self.handle_challenge_sent(pid, nonce),
+            WardenInput::ChallengeSent { pid, nonce } => self.handle_challenge_sent(pid, nonce),
             WardenInput::ChallengeAnswered { pid, nonce } => self.handle_challenge_answer(pid, nonce),
             WardenInput::ChallengeUnanswerable { nonce } => self.dismiss_unanswerable_challenge(nonce),
             WardenInput::CpuRead { nonce, reading } => self.handle_cpu_reading(nonce, reading),
@@ -143,7 +145,7 @@ impl<C: StatementCodec> Warden<C> {
             // An action.
             WardenInput::Reread { attempt, state } => {
                 let acting = self.kernel.find_acting_subject(attempt, &ActionPhase::Rereading);
-                let is_restrained = acting.is_some_and(|(subject, _)| self.restraint(subject).is_some());
+                let is_restrained = acting.is_some_and(|(subject, _)| self.repair_restraint(subject).is_some());
                 let end = self.kernel.permit_or_abort_step(trusted, attempt, state, is_restrained);
                 self.handle_step_end(end);
             }
@@ -175,9 +177,9 @@ impl<C: StatementCodec> Warden<C> {
                 }
                 self.reply_with_result(reply, checked);
             }
-            WardenInput::SlotOverridden { uid, reason, reply } => match self.override_slot() {
+            WardenInput::SlotOverridden { uid, reason, reply } => match self.override_fleet_slot() {
                 Ok(episode) => {
-                    self.kernel.record_override(trusted, uid, episode, &reason);
+                    self.kernel.record_fleet_override(trusted, uid, episode, &reason);
                     self.reply_with_result(reply, Ok(()));
                 }
                 Err(why) => self.reply_with_result(reply, Err(why)),
@@ -189,7 +191,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.kernel.reply(reply, WardenAnswer::Gate(status));
             }
             WardenInput::FleetHoldSet { hold, reply } => {
-                let hold = if self.gate.is_some() { hold } else { None };
+                let hold = if self.fleet_gate.is_some() { hold } else { None };
                 self.kernel.set_fleet_hold(trusted, hold);
                 self.reply_with_result(reply, Ok(()));
             }

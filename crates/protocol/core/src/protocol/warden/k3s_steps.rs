@@ -8,7 +8,7 @@
 //!   is never retried. Without that restart, it is left to its page and its runbooks.
 
 use super::facts::RestartBlocker;
-use super::moves::Move;
+use super::moves::EpisodeMove;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
@@ -22,9 +22,10 @@ impl Subject {
         self.step_numbers().filter(|step| self.is_datastore_copy(*step))
     }
 
-    /// Whether the next step for a fault that a restart may fix is a plain restart.
-    fn has_restart_left(&self, is_renewed: bool) -> bool {
-        let is_unused = |number: Rung| is_renewed || !self.ledger.has_tried(number);
+    /// Whether the next step for a fault that a restart may fix is a plain restart. With `assume_steps_renewed`, steps
+    /// that were already tried count as available.
+    fn has_restart_left(&self, assume_steps_renewed: bool) -> bool {
+        let is_unused = |number: Rung| assume_steps_renewed || !self.ledger.has_tried(number);
         let mut steps = (0..).map(Rung).zip(&self.policy.ladder);
         let next = steps.find(|(number, step)| step.action.provides_remedy(Remedy::Restart) && is_unused(*number));
         next.is_some_and(|(_, step)| step.action == Action::Restart)
@@ -47,8 +48,9 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Asks for votes on the copy, although the ladder or the budget is spent.
-    pub(super) fn late_copy_move(&self, subject: &Subject) -> Option<Move> {
-        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, StateReason::DatastoreDamaged))
+    pub(super) fn datastore_copy_move(&self, subject: &Subject) -> Option<EpisodeMove> {
+        self.due_datastore_copy(subject)
+            .map(|step| EpisodeMove::GoToStep(step.0 as usize, StateReason::DatastoreDamaged))
     }
 
     /// Remembers at a release which run of k3s has already exited, so that its exit triggers no copy of the datastore.
@@ -56,18 +58,18 @@ impl<C: StatementCodec> Warden<C> {
         let subject = self.subject(name);
         let has_exited = subject.policy.kind == SubjectKind::K3s && subject.auto_restart_at().is_some();
         let run = if has_exited { subject.unit.map(|unit| unit.incarnation) } else { None };
-        self.plan_mut(name).downtime.released_run = run;
+        self.proposer_state_mut(name).downtime.released_run = run;
     }
 
     /// Whether the next step is the copy for an exit from before a release, and systemd is about to start k3s again.
     pub(super) fn copy_awaits_next_run(&self, subject: &Subject) -> bool {
         subject.is_datastore_copy(subject.episode.rung)
             && subject.auto_restart_at().is_some()
-            && subject.plan.downtime.released_run == subject.unit.map(|unit| unit.incarnation)
+            && subject.proposer.downtime.released_run == subject.unit.map(|unit| unit.incarnation)
     }
 
     /// Allows another copy. Call this when k3s has recovered, because any later damage is new.
-    pub(super) fn renew_datastore_copy(&mut self, name: &SubjectName) {
+    pub(super) fn allow_new_datastore_copy(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let used: Vec<_> = subject.datastore_copy_steps().filter(|step| subject.ledger.has_tried(*step)).collect();
         if !used.is_empty() {
@@ -80,18 +82,23 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.
-    pub(super) fn is_held_back(&self, subject: &Subject) -> bool {
-        self.restraint(subject).is_some()
+    pub(super) fn is_ladder_step_withheld(&self, subject: &Subject) -> bool {
+        self.repair_restraint(subject).is_some()
             || (self.quorum_reports_unexplained(subject) && self.check_trial_restart(subject, false).is_err())
     }
 
-    /// Whether k3s may get the one restart for an unexplained fault. `is_renewed` counts used steps as available.
-    pub(super) fn check_trial_restart(&self, subject: &Subject, is_renewed: bool) -> Result<(), RestartBlocker> {
-        if subject.plan.incidents.repairs.has_run_step {
-            return Err(RestartBlocker::Tried);
+    /// Whether k3s may get the one restart for an unexplained fault. With `assume_steps_renewed`, steps that were
+    /// already tried count as available.
+    pub(super) fn check_trial_restart(
+        &self,
+        subject: &Subject,
+        assume_steps_renewed: bool,
+    ) -> Result<(), RestartBlocker> {
+        if subject.proposer.incidents.repairs.has_run_step {
+            return Err(RestartBlocker::StepAlreadyRan);
         }
         // A release lifts only the budget's limit, so report the budget only if nothing else blocks the restart.
-        if !subject.has_restart_left(is_renewed) {
+        if !subject.has_restart_left(assume_steps_renewed) {
             return Err(RestartBlocker::Ladder);
         }
         self.check_ladder_budgets(subject).map_err(RestartBlocker::Budget)

@@ -32,16 +32,16 @@ impl<C: StatementCodec> Warden<C> {
         self.go_to_step(name, if wraps { 0 } else { next }, reason);
     }
 
-    /// Starts a new round at repair step `rung`. If `rung` is past the last step, repairs of the subject are paused.
-    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: StateReason) {
+    /// Starts a new round at the step `step_index`. If that is past the last step, repairs of the subject are paused.
+    pub(super) fn go_to_step(&mut self, name: &SubjectName, step_index: usize, reason: StateReason) {
         self.kernel.start_round(name);
-        let is_exhausted = rung >= self.subject(name).policy.ladder.len();
+        let is_exhausted = step_index >= self.subject(name).policy.ladder.len();
         if is_exhausted && self.policy.mode == Mode::Observe {
             return self.record_would_give_up(name);
         }
 
-        self.plan_mut(name).unjudged = None;
-        self.kernel.go_to_step(name, Rung(u32::try_from(rung).unwrap_or(u32::MAX)));
+        self.proposer_state_mut(name).unjudged_step = None;
+        self.kernel.go_to_step(name, Rung(u32::try_from(step_index).unwrap_or(u32::MAX)));
         if is_exhausted {
             self.report_refusal(name, Refusal::Ladder);
             self.enter_state(name, EpisodeState::Held(HeldBy::Ladder), reason);
@@ -52,7 +52,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Moves past the current step, which is `page`. Records a setback unless it is the ladder's last step.
     pub(super) fn pass_page_step(&mut self, name: &SubjectName) {
-        self.kernel.pass_page_step(name);
+        self.kernel.mark_page_step_tried(name);
         let subject = self.subject(name);
         let next = subject.episode.rung.0 as usize + 1;
         if next < subject.policy.ladder.len() {
@@ -69,7 +69,7 @@ impl<C: StatementCodec> Warden<C> {
         let works = self.quorum_reports_working(subject);
         let reason = if was_broken && !works {
             StateReason::Blocked
-        } else if subject.plan.has_lost_credit {
+        } else if subject.proposer.has_step_lost_credit {
             StateReason::RecoveredLater
         } else {
             StateReason::Recovered
@@ -86,30 +86,31 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Ends the episode when the unit runs but no quorum can tell whether the repair helped.
     pub(super) fn end_unconfirmed_episode(&mut self, name: &SubjectName) {
-        self.kernel.record_unconfirmed(name);
+        self.kernel.record_unconfirmed_outcome(name);
         self.start_episode(name);
         self.enter_state(name, EpisodeState::Healthy, StateReason::Unconfirmed);
     }
 
     /// Records whether a confirmed fault needs a good tick to count as fixed. That is so for a BROKEN wrapper, whose
     /// ticks fail.
-    pub(super) fn note_fault(&mut self, name: &SubjectName, class: FaultClass) {
+    pub(super) fn note_if_good_tick_needed(&mut self, name: &SubjectName, class: FaultClass) {
         let Some(subject) = self.kernel.subjects().get(name) else { return };
         if !class.is_votable() {
             return;
         }
 
         let has_ticks = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
-        self.plan_mut(name).needs_good_tick = has_ticks && class == FaultClass::Broken;
+        self.proposer_state_mut(name).needs_good_tick = has_ticks && class == FaultClass::Broken;
     }
 
     /// Judges the steps whose subject hung before a tick could show whether they helped. If a good tick now does, the
     /// next fault starts at the first step, as after [`Self::end_recovered_episode`].
     pub(super) fn judge_deferred_steps(&mut self) {
-        let is_judged =
-            |subject: &Subject| subject.plan.unjudged.is_some() && self.quorum_reports_up(subject, FaultClass::Broken);
+        let is_judged = |subject: &Subject| {
+            subject.proposer.unjudged_step.is_some() && self.quorum_reports_up(subject, FaultClass::Broken)
+        };
         for name in &self.subject_names_where(is_judged) {
-            self.plan_mut(name).unjudged = None;
+            self.proposer_state_mut(name).unjudged_step = None;
             if self.quorum_reports_working(self.subject(name)) {
                 self.kernel.restart_ladder(name);
             }
@@ -123,14 +124,14 @@ impl<C: StatementCodec> Warden<C> {
     /// crash.
     pub(super) fn reset_ladders_after_good_ticks(&mut self) {
         let has_good_tick = |subject: &Subject| {
-            subject.plan.needs_good_tick
+            subject.proposer.needs_good_tick
                 && self.kernel.journal().is_usable()
                 && self.quorum_reports_working(subject)
                 && self.kernel.is_healthy(subject)
                 && !subject.is_retrying()
         };
         for name in &self.subject_names_where(has_good_tick) {
-            self.plan_mut(name).needs_good_tick = false;
+            self.proposer_state_mut(name).needs_good_tick = false;
             let subject = self.subject(name);
             if subject.ledger.rung != Rung(0) || subject.has_rolled_back() {
                 self.kernel.restart_ladder(name);

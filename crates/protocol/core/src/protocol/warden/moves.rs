@@ -44,7 +44,7 @@
 //! | Held | The subject recovers | Healthy |
 //! | any | The warden restarts and finds an INTENT with no outcome | Reconciling; the step is never repeated |
 
-use super::{EpisodeState, Subject, VOTABLE, Warden};
+use super::{EpisodeState, Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Attempt, CertifiedFault};
 use crate::protocol::evidence::{FaultClass, Remedy, UnitReading};
@@ -59,9 +59,9 @@ use std::time::Duration;
 
 /// A transition, chosen by [`Warden::next_move`] and applied by [`Warden::apply_move`].
 #[derive(Debug)]
-pub(super) enum Move {
+pub(super) enum EpisodeMove {
     /// Enters a state and keeps the votes.
-    To(EpisodeState, StateReason),
+    EnterState(EpisodeState, StateReason),
     /// Enters a state in a new round, which discards the votes.
     NewRound(EpisodeState, StateReason),
     /// Returns to Healthy, because no DOWN verdict or vote remains.
@@ -75,22 +75,22 @@ pub(super) enum Move {
     /// voters to observe the fault again.
     Certify(FaultClass, Option<Nonce>, Duration),
     /// Asks the kernel to start the current step.
-    Propose,
+    ProposeStep,
     /// Observe mode: records the repair without running it.
     WouldAct,
     /// Passes the current step, which is `page`.
-    Page,
+    PassPageStep,
     OutOfBudget(BudgetSpent),
     /// The kernel has to handle a step that has missed its deadline, or that an earlier warden began.
-    FollowStep,
+    HandleOverdueStep,
     /// The repair did not help; go to the next step.
     NextStep(StateReason),
     /// Jumps to the repair step that suits the fault. An index past the last step means that no step is suitable.
-    Rung(usize, StateReason),
+    GoToStep(usize, StateReason),
     /// Runs this repair step out of order, in a new round. The saved position in the ladder does not change.
     Detour(Rung, StateReason),
     /// The current step cannot change anything; go to the next one.
-    Skip,
+    SkipFutileStep,
     /// Asks for votes on this restart step, although the ladder or the budget is spent.
     Retry(Rung),
     /// Returns to Held after a retry, or calls one off.
@@ -104,12 +104,12 @@ pub(super) enum Move {
     /// The subject hung before a tick showed whether the repair helped. Handle the hang first.
     DeferJudgement,
     /// The unit has kept running and no quorum says that the repair failed, so the episode ends.
-    Unconfirmed,
+    EndUnconfirmed,
 }
 
 impl<C: StatementCodec> Warden<C> {
     /// Picks the subject's next transition, if one is due.
-    pub(super) fn next_move(&self, subject: &Subject) -> Option<Move> {
+    pub(super) fn next_move(&self, subject: &Subject) -> Option<EpisodeMove> {
         let reading = self.kernel.unit_reading(subject);
         if let Some(next) = self.abandon_move(subject, reading) {
             return Some(next);
@@ -122,11 +122,13 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         match &subject.state {
-            EpisodeState::Healthy | EpisodeState::Operator(_) if subject.is_retrying() => Some(Move::EndRetry),
-            EpisodeState::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => Some(Move::EndRetry),
+            EpisodeState::Healthy | EpisodeState::Operator(_) if subject.is_retrying() => Some(EpisodeMove::EndRetry),
+            EpisodeState::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => {
+                Some(EpisodeMove::EndRetry)
+            }
             EpisodeState::Healthy | EpisodeState::Held(_) if self.awaits_runbook(subject) => None,
             EpisodeState::Suspect if self.awaits_runbook(subject) => {
-                Some(Move::NewRound(EpisodeState::Healthy, StateReason::Runbook))
+                Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::Runbook))
             }
             EpisodeState::Healthy => self.healthy_move(subject),
             EpisodeState::Suspect => self.suspect_move(subject, reading),
@@ -134,7 +136,7 @@ impl<C: StatementCodec> Warden<C> {
             EpisodeState::Certified(certified) => self.certified_move(subject, certified, reading),
             EpisodeState::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
             EpisodeState::Acting(_) | EpisodeState::Reconciling { .. } => {
-                self.kernel.is_step_overdue(subject).then_some(Move::FollowStep)
+                self.kernel.is_step_overdue(subject).then_some(EpisodeMove::HandleOverdueStep)
             }
             EpisodeState::Settling { class, until, attempt } => {
                 self.settling_move(subject, *class, *until, *attempt, reading)
@@ -149,21 +151,21 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Abandons the episode if the operator has stopped or held the subject, or if its repair would do harm. A running
     /// action is not interrupted.
-    fn abandon_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
+    fn abandon_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<EpisodeMove> {
         let is_being_judged = matches!(subject.state, EpisodeState::Settling { .. } | EpisodeState::Unconfirmed { .. });
         if subject.state.is_open() || is_being_judged {
             if let Some(UnitReading::Operator(reason)) = reading {
-                return Some(Move::NewRound(
+                return Some(EpisodeMove::NewRound(
                     EpisodeState::Operator(subject.episode.incarnation),
                     StateReason::from_operator_reason(reason),
                 ));
             }
             if self.kernel.hold_on(&subject.name).is_some() && subject.state != EpisodeState::Healthy {
-                return Some(Move::NewRound(EpisodeState::Healthy, StateReason::Hold));
+                return Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::Hold));
             }
         }
-        if subject.state.is_open() && subject.state != EpisodeState::Healthy && self.is_held_back(subject) {
-            return Some(Move::NewRound(EpisodeState::Healthy, StateReason::Restrained));
+        if subject.state.is_open() && subject.state != EpisodeState::Healthy && self.is_ladder_step_withheld(subject) {
+            return Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::Restrained));
         }
         None
     }
@@ -173,34 +175,35 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.runbooks().blocks_ladder(&subject.name) && self.due_datastore_copy(subject).is_none()
     }
 
-    fn healthy_move(&self, subject: &Subject) -> Option<Move> {
+    /// Moves a Healthy subject to Suspect once any agent reports a repairable fault, unless its repairs are held back.
+    fn healthy_move(&self, subject: &Subject) -> Option<EpisodeMove> {
         let is_held = self.kernel.hold_on(&subject.name).is_some();
-        if is_held || !self.is_accused(subject) || self.is_held_back(subject) {
+        if is_held || !self.is_reported_down(subject) || self.is_ladder_step_withheld(subject) {
             return None;
         }
-        Some(Move::To(EpisodeState::Suspect, StateReason::Accused))
+        Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::Accused))
     }
 
     /// Certifies or challenges the fault once a quorum has voted, or returns to Healthy once no agent reports one.
-    fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
-        for class in VOTABLE {
-            let tally = self.kernel.tally(subject, class);
+    fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<EpisodeMove> {
+        for class in VOTABLE_CLASSES {
+            let tally = self.kernel.tally_votes(subject, class);
             if !tally.is_quorum(self.kernel.roster()) || self.has_recorded_would_act(subject, class) {
                 continue;
             }
             let detection = tally.oldest().map_or(Duration::ZERO, |oldest| self.now().saturating_since(oldest));
             match (class, reading) {
                 (FaultClass::Crash, Some(UnitReading::Crashed(_))) => {
-                    return Some(Move::Certify(class, None, detection));
+                    return Some(EpisodeMove::Certify(class, None, detection));
                 }
                 (FaultClass::Hang | FaultClass::Broken, _) if self.may_challenge(subject) => {
-                    return Some(Move::Challenge(class, detection));
+                    return Some(EpisodeMove::Challenge(class, detection));
                 }
                 _ => {}
             }
         }
 
-        if self.is_accused(subject) { None } else { Some(Move::ClearSuspicion) }
+        if self.is_reported_down(subject) { None } else { Some(EpisodeMove::ClearSuspicion) }
     }
 
     /// Takes a confirmed fault towards its repair: checks that it still stands, picks the step, and starts that step
@@ -210,9 +213,9 @@ impl<C: StatementCodec> Warden<C> {
         subject: &Subject,
         certified: &CertifiedFault,
         reading: Option<UnitReading>,
-    ) -> Option<Move> {
+    ) -> Option<EpisodeMove> {
         let class = certified.class;
-        let tally = self.kernel.tally(subject, class);
+        let tally = self.kernel.tally_votes(subject, class);
         let fault_persists = match class {
             FaultClass::Crash => matches!(reading, Some(UnitReading::Crashed(_))),
             _ => Self::may_be_hung_or_broken(subject, reading),
@@ -230,50 +233,50 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
         if !fault_persists || !agreed {
-            return Some(Move::To(EpisodeState::Suspect, StateReason::VotesGone));
+            return Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::VotesGone));
         }
         if class != FaultClass::Crash && self.is_frozen(subject) {
-            return Some(Move::To(EpisodeState::Suspect, StateReason::Frozen));
+            return Some(EpisodeMove::EnterState(EpisodeState::Suspect, StateReason::Frozen));
         }
         if self.now() >= certified.deadline {
-            return Some(Move::NewRound(EpisodeState::Suspect, StateReason::WaitedTooLong));
+            return Some(EpisodeMove::NewRound(EpisodeState::Suspect, StateReason::WaitedTooLong));
         }
 
         if subject.is_retrying() {
             let is_wanted = self.quorum_votes_match(&tally, |verdict| subject.is_worth_a_retry(verdict));
             let may_run =
                 is_wanted && subject.auto_restart_at().is_none() && self.kernel.check_retry_budgets(subject).is_ok();
-            return if may_run { self.start_move(subject, certified) } else { Some(Move::EndRetry) };
+            return if may_run { self.start_repair_move(subject, certified) } else { Some(EpisodeMove::EndRetry) };
         }
         if let Some(detour) = self.rollback_move(subject, &tally) {
             return Some(detour);
         }
 
-        // For k3s, the step depends on the cause that the votes name. If the voters disagree, `wanted_step` returns
-        // `None`, and the warden waits for more votes until `certified.deadline`.
-        let wanted = self.wanted_step(subject, &tally)?;
+        // For k3s, the step depends on the cause that the votes name. If the voters disagree, there is no wanted
+        // step, and the warden waits for more votes until `certified.deadline`.
+        let wanted = self.wanted_step_index(subject, &tally)?;
         if wanted != subject.episode.rung.0 as usize {
-            return Some(Move::Rung(wanted, StateReason::AnotherRungAnswers));
+            return Some(EpisodeMove::GoToStep(wanted, StateReason::AnotherRungAnswers));
         }
         let Some(rung) = subject.policy.ladder.get(wanted) else {
-            return Some(Move::NextStep(StateReason::LadderSpent));
+            return Some(EpisodeMove::NextStep(StateReason::LadderSpent));
         };
 
         let cooled_down = self.kernel.cool_down_left(subject).is_zero();
         if self.policy.mode == Mode::Observe {
-            return cooled_down.then_some(Move::WouldAct);
+            return cooled_down.then_some(EpisodeMove::WouldAct);
         }
-        if class == FaultClass::Broken && subject.plan.unjudged == Some(subject.episode.rung) {
-            return Some(Move::NextStep(StateReason::NotHelped));
+        if class == FaultClass::Broken && subject.proposer.unjudged_step == Some(subject.episode.rung) {
+            return Some(EpisodeMove::NextStep(StateReason::NotHelped));
         }
         if class == FaultClass::Broken && self.has_step_failed(subject) {
-            return Some(Move::NextStep(StateReason::NotHelped));
+            return Some(EpisodeMove::NextStep(StateReason::NotHelped));
         }
-        if self.is_futile(subject, subject.episode.rung, &tally) {
-            return Some(Move::Skip);
+        if self.is_step_futile(subject, subject.episode.rung, &tally) {
+            return Some(EpisodeMove::SkipFutileStep);
         }
         if rung.action == Action::Page {
-            return Some(Move::Page);
+            return Some(EpisodeMove::PassPageStep);
         }
         if self.copy_awaits_next_run(subject) {
             return None;
@@ -281,27 +284,30 @@ impl<C: StatementCodec> Warden<C> {
 
         if rung.consent == Consent::QuorumAndOperator && !self.kernel.is_approved(subject, class) {
             let until = self.now() + self.policy.timing.approval;
-            return Some(Move::To(EpisodeState::AwaitingApproval { class, until }, StateReason::NeedsApproval));
+            return Some(EpisodeMove::EnterState(
+                EpisodeState::AwaitingApproval { class, until },
+                StateReason::NeedsApproval,
+            ));
         }
         let cost = RepairCost::for_step(subject, subject.episode.rung, StepKind::Ladder);
         if let Err(spent) = self.kernel.check_budgets(subject, cost) {
-            return Some(Move::OutOfBudget(spent));
+            return Some(EpisodeMove::OutOfBudget(spent));
         }
 
-        self.start_move(subject, certified)
+        self.start_repair_move(subject, certified)
     }
 
     /// Starts an authorised repair once its cool-down is over and it has the slots that it needs.
-    fn start_move(&self, subject: &Subject, certified: &CertifiedFault) -> Option<Move> {
+    fn start_repair_move(&self, subject: &Subject, certified: &CertifiedFault) -> Option<EpisodeMove> {
         if !self.kernel.cool_down_left(subject).is_zero() {
             return None;
         }
-        if self.is_gated(subject) {
-            return self.gated_move(subject);
+        if self.is_certified_without_slot(subject) {
+            return self.await_slot_move(subject);
         }
 
         let has_turn = !self.kernel.is_busy(subject) && self.is_next_in_queue(subject, certified);
-        has_turn.then_some(Move::Propose)
+        has_turn.then_some(EpisodeMove::ProposeStep)
     }
 
     /// Ends the wait for the operator's approval if the subject has recovered, or the request has expired.
@@ -311,15 +317,15 @@ impl<C: StatementCodec> Warden<C> {
         class: FaultClass,
         until: Timestamp,
         reading: Option<UnitReading>,
-    ) -> Option<Move> {
+    ) -> Option<EpisodeMove> {
         // With many vendors, one quorum may report UP from outdated observations while another reports DOWN. In
         // that case the subject counts as down.
         let is_down =
             matches!(reading, Some(UnitReading::Crashed(_))) || self.kernel.quorum_reports_down(subject, class);
         if !is_down && self.quorum_reports_up(subject, class) {
-            Some(Move::NewRound(EpisodeState::Healthy, StateReason::Recovered))
+            Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::Recovered))
         } else if self.now() >= until {
-            Some(Move::NewRound(EpisodeState::Suspect, StateReason::ApprovalExpired))
+            Some(EpisodeMove::NewRound(EpisodeState::Suspect, StateReason::ApprovalExpired))
         } else {
             None
         }
@@ -333,15 +339,19 @@ impl<C: StatementCodec> Warden<C> {
         until: Timestamp,
         attempt: Attempt,
         reading: Option<UnitReading>,
-    ) -> Option<Move> {
+    ) -> Option<EpisodeMove> {
         let is_due = self.now() >= until;
         if matches!(reading, Some(UnitReading::Crashed(_))) {
             let may_be_unrelated = !is_due && self.awaits_new_fault(subject);
-            return if may_be_unrelated { None } else { Some(Move::NextStep(StateReason::CrashedWhileSettling)) };
+            return if may_be_unrelated {
+                None
+            } else {
+                Some(EpisodeMove::NextStep(StateReason::CrashedWhileSettling))
+            };
         }
 
         // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
-        // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
+        // recovery time (`settle`). The check for "not helped" below ignores BROKEN verdicts from just after the
         // step. They may be stale: if the step started no new process, agents repeat them until they learn that
         // the step has ended.
         let is_judged_by_tick = class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_));
@@ -352,12 +362,13 @@ impl<C: StatementCodec> Warden<C> {
         let probed = class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
 
         if (can_judge || probed) && self.quorum_reports_up(subject, class) {
-            Some(Move::Recover)
-        } else if can_judge && self.is_hung_instead(subject, class) {
-            Some(Move::DeferJudgement)
-        } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
+            Some(EpisodeMove::Recover)
+        } else if can_judge && self.is_hung_after_broken_repair(subject, class) {
+            Some(EpisodeMove::DeferJudgement)
+        } else if can_judge
+            && self.quorum_reports_not_helped(subject, class, subject.state_since + self.kernel.verdict_ttl())
         {
-            Some(Move::NextStep(StateReason::NotHelped))
+            Some(EpisodeMove::NextStep(StateReason::NotHelped))
         } else if is_due {
             let state = EpisodeState::Unconfirmed {
                 attempt,
@@ -365,7 +376,7 @@ impl<C: StatementCodec> Warden<C> {
                 until: self.now() + self.policy.timing.unconfirmed_max,
                 incarnation: subject.episode.incarnation,
             };
-            Some(Move::To(state, StateReason::NoQuorumOfVerdicts))
+            Some(EpisodeMove::EnterState(state, StateReason::NoQuorumOfVerdicts))
         } else {
             None
         }
@@ -379,69 +390,79 @@ impl<C: StatementCodec> Warden<C> {
         until: Timestamp,
         incarnation: Incarnation,
         reading: Option<UnitReading>,
-    ) -> Option<Move> {
+    ) -> Option<EpisodeMove> {
         if matches!(reading, Some(UnitReading::Crashed(_))) {
-            Some(Move::NextStep(StateReason::CrashedWhileSettling))
+            Some(EpisodeMove::NextStep(StateReason::CrashedWhileSettling))
         } else if self.quorum_reports_up(subject, class) {
-            Some(Move::Recover)
-        } else if self.is_hung_instead(subject, class) {
-            Some(Move::DeferJudgement)
+            Some(EpisodeMove::Recover)
+        } else if self.is_hung_after_broken_repair(subject, class) {
+            Some(EpisodeMove::DeferJudgement)
         } else if self.quorum_reports_not_helped(subject, class, Timestamp::ZERO) {
-            Some(Move::NextStep(StateReason::NotHelped))
+            Some(EpisodeMove::NextStep(StateReason::NotHelped))
         } else if self.now() < until || reading.is_none() {
             None
         } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == incarnation {
-            Some(Move::Unconfirmed)
+            Some(EpisodeMove::EndUnconfirmed)
         } else {
-            Some(Move::NextStep(StateReason::NotActive))
+            Some(EpisodeMove::NextStep(StateReason::NotActive))
         }
     }
 
     /// The next transition of a subject whose ladder or budget is spent: a datastore copy, a return to Healthy, a
     /// rollback or a retry.
-    fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<Move> {
-        if let Some(copy) = self.late_copy_move(subject) {
+    fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<EpisodeMove> {
+        if let Some(copy) = self.datastore_copy_move(subject) {
             return Some(copy);
         }
 
         match held_by {
             HeldBy::Budget if self.check_ladder_budgets(subject).is_ok() => {
-                Some(Move::NewRound(EpisodeState::Healthy, StateReason::BudgetRefilled))
+                Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::BudgetRefilled))
             }
             HeldBy::Budget => self.retry_move(subject),
-            _ if !subject.is_ladder_spent() => Some(Move::NewRound(EpisodeState::Healthy, StateReason::WellAgain)),
-            _ => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
+            HeldBy::Ladder | HeldBy::Operator | HeldBy::Journal => {
+                if subject.is_ladder_spent() {
+                    self.late_rollback_move(subject).or_else(|| self.retry_move(subject))
+                } else {
+                    Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::WellAgain))
+                }
+            }
         }
     }
 
     /// Resumes guarding a unit that was left alone, once it has started again or needs a repair after all.
-    fn stopped_move(&self, subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
+    fn stopped_move(
+        &self,
+        subject: &Subject,
+        stopped: Incarnation,
+        reading: Option<UnitReading>,
+    ) -> Option<EpisodeMove> {
         if subject.episode.incarnation == stopped && self.has_become_a_crash(subject) {
-            return Some(Move::NewRound(EpisodeState::Healthy, StateReason::NotStopped));
+            return Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::NotStopped));
         }
 
         let restarted = subject.episode.incarnation != stopped;
         let running = matches!(reading, Some(UnitReading::Running));
         let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
         let has_started_again = running || (restarted && !stopped_or_unknown);
-        has_started_again.then_some(Move::NewRound(EpisodeState::Healthy, StateReason::StartedAgain))
+        has_started_again.then_some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::StartedAgain))
     }
 
     /// Applies the transition that [`Self::next_move`] picked.
-    pub(super) fn apply_move(&mut self, name: &SubjectName, next: Move) {
+    pub(super) fn apply_move(&mut self, name: &SubjectName, next: EpisodeMove) {
         match next {
-            Move::To(state, reason) => {
+            EpisodeMove::EnterState(state, reason) => {
                 if matches!(self.subject(name).state, EpisodeState::Challenged(_)) {
                     self.delay_next_challenge(name, self.policy.timing.broken.challenge);
                 }
                 if let EpisodeState::AwaitingApproval { class, .. } = state {
-                    self.assign_approval_id(name, class);
+                    self.assign_approval_episode(name, class);
                 }
                 self.enter_state(name, state, reason);
             }
-            Move::NewRound(state, reason) => {
+            EpisodeMove::NewRound(state, reason) => {
                 if matches!(state, EpisodeState::Healthy | EpisodeState::Operator(_))
-                    && self.subject(name).plan.has_acted
+                    && self.subject(name).proposer.has_acted
                 {
                     self.start_episode(name);
                 } else {
@@ -449,42 +470,42 @@ impl<C: StatementCodec> Warden<C> {
                 }
                 self.enter_state(name, state, reason);
             }
-            Move::ClearSuspicion => {
+            EpisodeMove::ClearSuspicion => {
                 // Start a new episode only if a repair ran in this one. Otherwise keep the episode ID.
-                if self.subject(name).plan.has_acted {
+                if self.subject(name).proposer.has_acted {
                     self.start_episode(name);
                 }
                 self.enter_state(name, EpisodeState::Healthy, StateReason::Quiet);
             }
-            Move::Challenge(class, detection) => self.start_challenge(name, class, detection),
-            Move::ChallengeTimedOut => self.handle_challenge_timeout(name),
-            Move::Certify(class, challenge, detection) => self.certify_fault(name, class, challenge, detection),
-            Move::Propose => self.propose_step(name),
-            Move::WouldAct => self.record_would_act(name),
-            Move::Page => self.pass_page_step(name),
-            Move::OutOfBudget(spent) => {
+            EpisodeMove::Challenge(class, detection) => self.start_challenge(name, class, detection),
+            EpisodeMove::ChallengeTimedOut => self.handle_challenge_timeout(name),
+            EpisodeMove::Certify(class, challenge, detection) => self.certify_fault(name, class, challenge, detection),
+            EpisodeMove::ProposeStep => self.propose_step(name),
+            EpisodeMove::WouldAct => self.record_would_act(name),
+            EpisodeMove::PassPageStep => self.pass_page_step(name),
+            EpisodeMove::OutOfBudget(spent) => {
                 self.report_refusal(name, spent.into());
                 self.enter_state(name, EpisodeState::Held(HeldBy::Budget), spent.into());
             }
-            Move::FollowStep => {
+            EpisodeMove::HandleOverdueStep => {
                 let end = self.kernel.handle_overdue_step(name);
                 self.handle_step_end(end);
             }
-            Move::NextStep(reason) => self.advance_ladder(name, reason),
-            Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
-            Move::Detour(rung, reason) => self.start_detour(name, rung, reason),
-            Move::Skip => self.advance_ladder(name, StateReason::FutileStep),
-            Move::Retry(step) => self.start_retry(name, step),
-            Move::EndRetry => self.end_retry(name, StateReason::RetryEnded),
-            Move::Recover => self.end_recovered_episode(name),
-            Move::EndJudgement(reason) => self.end_judgement(name, reason),
-            Move::RenewSteps => self.renew_steps(name),
-            Move::DeferJudgement => {
-                self.plan_mut(name).unjudged = Some(self.subject(name).episode.rung);
+            EpisodeMove::NextStep(reason) => self.advance_ladder(name, reason),
+            EpisodeMove::GoToStep(rung, reason) => self.go_to_step(name, rung, reason),
+            EpisodeMove::Detour(rung, reason) => self.start_out_of_order_step(name, rung, reason),
+            EpisodeMove::SkipFutileStep => self.advance_ladder(name, StateReason::FutileStep),
+            EpisodeMove::Retry(step) => self.start_retry(name, step),
+            EpisodeMove::EndRetry => self.end_retry(name, StateReason::RetryEnded),
+            EpisodeMove::Recover => self.end_recovered_episode(name),
+            EpisodeMove::EndJudgement(reason) => self.end_repair_judgement(name, reason),
+            EpisodeMove::RenewSteps => self.renew_steps(name),
+            EpisodeMove::DeferJudgement => {
+                self.proposer_state_mut(name).unjudged_step = Some(self.subject(name).episode.rung);
                 self.kernel.start_round(name);
                 self.enter_state(name, EpisodeState::Suspect, StateReason::SilentWhileSettling);
             }
-            Move::Unconfirmed => self.end_unconfirmed_episode(name),
+            EpisodeMove::EndUnconfirmed => self.end_unconfirmed_episode(name),
         }
     }
 
@@ -501,7 +522,7 @@ impl<C: StatementCodec> Warden<C> {
     ///
     /// For k3s, the reasons in the votes determine a remedy, and the first untried step with that remedy is chosen.
     /// Returns `None` until a quorum agrees on the remedy, so that no single vendor can choose or skip a step.
-    pub(super) fn wanted_step(&self, subject: &Subject, tally: &VoteTally<'_>) -> Option<usize> {
+    pub(super) fn wanted_step_index(&self, subject: &Subject, tally: &VoteTally<'_>) -> Option<usize> {
         if subject.policy.kind != SubjectKind::K3s {
             return Some(subject.episode.rung.0 as usize);
         }
@@ -514,7 +535,7 @@ impl<C: StatementCodec> Warden<C> {
         let is_useful = |(number, step): (Rung, &RungPolicy)| {
             step.action.provides_remedy(*remedy)
                 && !subject.ledger.has_tried(number)
-                && !self.is_futile(subject, number, tally)
+                && !self.is_step_futile(subject, number, tally)
         };
         Some(subject.step_numbers().zip(ladder).position(is_useful).unwrap_or(ladder.len()))
     }

@@ -45,11 +45,11 @@ impl<C: StatementCodec> Warden<C> {
             // A hold can be released even after its subject was removed from the configuration.
             OperatorOrder::Release { subject } if self.kernel.holds().contains_key(subject) => Ok(()),
             OperatorOrder::Hold { subject, .. } | OperatorOrder::Release { subject } => check_configured(subject),
-            OperatorOrder::Approve { episode } if self.kernel.awaiting_approval(*episode).is_some() => Ok(()),
-            OperatorOrder::Approve { episode } => Err(("not_waiting", self.not_waiting_error(*episode))),
+            OperatorOrder::Approve { episode } if self.kernel.subject_awaiting_approval(*episode).is_some() => Ok(()),
+            OperatorOrder::Approve { episode } => Err(("not_waiting", self.not_awaiting_approval_error(*episode))),
             OperatorOrder::Readmit { persona } => match self.kernel.agents().get(persona) {
                 None => Err(("unknown_persona", format!("{persona} is not in the roster"))),
-                Some(agent) if !agent.quarantined => {
+                Some(agent) if !agent.is_quarantined => {
                     Err(("not_quarantined", format!("{persona} is not quarantined; there is nothing to readmit")))
                 }
                 Some(_) => Ok(()),
@@ -70,9 +70,9 @@ impl<C: StatementCodec> Warden<C> {
                 let effects = describe_release_effects(release, ended.as_ref(), &resumed);
                 format!("{}. {effects}", self.describe_release(release.subject()))
             }
-            AppliedOrder::Approved(episode, None) => self.not_waiting_error(*episode),
+            AppliedOrder::Approved(episode, None) => self.not_awaiting_approval_error(*episode),
             AppliedOrder::Approved(episode, Some(name)) => {
-                self.note_order(name);
+                self.count_operator_order(name);
                 self.enter_state(name, EpisodeState::Suspect, StateReason::Approved);
                 format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
             }
@@ -83,6 +83,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    /// The reply to a hold on `subject`, or on all subjects. It warns of a runbook that has already begun.
     fn describe_hold(&self, subject: Option<&SubjectName>) -> String {
         let mut text = match subject {
             Some(name) => format!("{name} is held: it will not be repaired until the hold ends"),
@@ -108,12 +109,15 @@ impl<C: StatementCodec> Warden<C> {
             let subject = self.subject(name);
             // A budget can be spent in any state, but only the next fault would make the subject Held.
             let lacks_budget = subject.ledger.allows(&subject.policy.budget, self.kernel.total_uptime()).is_err();
-            let is_in_repair = subject.state != EpisodeState::Healthy && self.paused_by(subject).is_none();
-            let has_own_hold = self.kernel.exact_hold(Some(name)).is_some();
-            let paused_by = match self.paused_by(subject) {
-                _ if has_own_hold => None,
-                None if lacks_budget => Some(HeldBy::Budget),
-                paused_by => paused_by,
+            let is_in_repair = subject.state != EpisodeState::Healthy && self.ladder_paused_by(subject).is_none();
+            let has_own_hold = self.kernel.hold_on_exactly(Some(name)).is_some();
+            let paused_by = if has_own_hold {
+                None
+            } else {
+                match self.ladder_paused_by(subject) {
+                    None if lacks_budget => Some(HeldBy::Budget),
+                    paused_by => paused_by,
+                }
             };
 
             self.kernel.release_budget(release, name, paused_by);
@@ -129,28 +133,30 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Forgets the subject's failed attempts after a release, and returns it to Healthy unless a step is under way.
     fn resume_repairs(&mut self, name: &SubjectName) {
-        self.note_order(name);
-        let plan = self.plan_mut(name);
-        plan.unjudged = None;
-        plan.retry_interval = 0;
-        plan.downtime.reset();
+        self.count_operator_order(name);
+        let proposer = self.proposer_state_mut(name);
+        proposer.unjudged_step = None;
+        proposer.retry_interval_index = 0;
+        proposer.downtime.reset();
         // A rollback may run again if the last one succeeded, so forget that success. A release may allow only one
         // repair, which could otherwise be the same rollback every time.
-        plan.was_rolled_back = false;
+        proposer.was_rolled_back = false;
 
         // A retry that has begun is finished first.
         if !self.subject(name).state.is_committed() {
-            self.plan_mut(name).retries = None;
+            self.proposer_state_mut(name).retries = None;
             self.start_episode(name);
             self.enter_state(name, EpisodeState::Healthy, StateReason::Released);
         }
     }
 
-    fn describe_release(&self, which: Option<&SubjectName>) -> String {
-        let names = self.kernel.subjects().keys().filter(|name| self.kernel.exact_hold(Some(name)).is_some());
+    /// The reply to a release of one subject, or of all if `released` is `None`. It names any hold or limit that
+    /// remains.
+    fn describe_release(&self, released: Option<&SubjectName>) -> String {
+        let names = self.kernel.subjects().keys().filter(|name| self.kernel.hold_on_exactly(Some(name)).is_some());
         let still_held: Vec<_> = names.map(SubjectName::as_str).collect();
 
-        match which {
+        match released {
             Some(name) if !self.kernel.subjects().contains_key(name) => {
                 format!("{name} is released; it is no longer configured")
             }
@@ -179,7 +185,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The error message for approving an outdated episode ID. It lists the pending approvals, because a newer fault
     /// may have replaced the one that the operator meant.
-    fn not_waiting_error(&self, episode: EpisodeId) -> String {
+    fn not_awaiting_approval_error(&self, episode: EpisodeId) -> String {
         let waiting = self.subjects().filter(|subject| matches!(subject.state, EpisodeState::AwaitingApproval { .. }));
         let waiting: Vec<_> =
             waiting.map(|subject| format!("{} (episode {})", subject.name, subject.episode.id)).collect();
@@ -196,11 +202,11 @@ impl<C: StatementCodec> Warden<C> {
     /// crash loop keeps its episode ID.
     ///
     /// Pages are rate-limited, so the operator may miss the new ID and try to approve an outdated one: see
-    /// [`Self::not_waiting_error`].
-    pub(super) fn assign_approval_id(&mut self, name: &SubjectName, class: FaultClass) {
+    /// [`Self::not_awaiting_approval_error`].
+    pub(super) fn assign_approval_episode(&mut self, name: &SubjectName, class: FaultClass) {
         let now = self.now();
         let subject = self.subject(name);
-        let earlier = subject.plan.approval_request.filter(|asked| asked.episode == subject.episode.id);
+        let earlier = subject.proposer.approval_request.filter(|asked| asked.episode == subject.episode.id);
         let is_same = |asked: RequestedApproval| {
             (asked.class, asked.rung) == (class, subject.episode.rung)
                 && now.saturating_since(asked.until) < SAME_FAULT_WINDOW
@@ -211,10 +217,11 @@ impl<C: StatementCodec> Warden<C> {
 
         let episode = self.subject(name).episode.id;
         let rung = self.subject(name).episode.rung;
-        self.plan_mut(name).approval_request = Some(RequestedApproval { episode, class, rung, until: now });
+        self.proposer_state_mut(name).approval_request = Some(RequestedApproval { episode, class, rung, until: now });
     }
 }
 
+/// Says what a release has changed: the repairs that were `resumed`, the daily limits, and the hold that it `ended`.
 fn describe_release_effects(release: &ReleaseProof, ended: Option<&Hold>, resumed: &[SubjectName]) -> String {
     let mut effects = Vec::new();
     if !resumed.is_empty() {
@@ -225,7 +232,7 @@ fn describe_release_effects(release: &ReleaseProof, ended: Option<&Hold>, resume
         effects.push("The daily limits are reset".to_owned());
     }
     if let Some(hold) = ended {
-        effects.push(format!("That ended the hold of {}: {}", hold.by, hold.reason));
+        effects.push(format!("That ended the hold of {}: {}", hold.owner, hold.reason));
     }
 
     if effects.is_empty() {

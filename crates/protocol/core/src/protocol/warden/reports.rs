@@ -1,6 +1,6 @@
 //! What the agents' verdicts and votes say of a subject. Nothing here changes the warden's state.
 
-use super::{Subject, VOTABLE, Warden};
+use super::{Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
 use crate::protocol::health::ReportedHealth;
@@ -19,11 +19,11 @@ impl<C: StatementCodec> Warden<C> {
     ) -> impl Iterator<Item = &'a VendorId> {
         self.kernel
             .reporting_vendors(subject, test)
-            .filter(|vendor| self.kernel.other_vendors(subject).includes(vendor))
+            .filter(|vendor| self.kernel.vendors_except_own(subject).includes(vendor))
     }
 
     pub(super) fn any_agent_reports(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
-        self.kernel.count_reports(subject, test).voted > 0
+        self.kernel.count_reporting_vendors(subject, test).voted > 0
     }
 
     /// Whether a quorum of the votes in `tally` has an attestation that passes `test`.
@@ -46,14 +46,15 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
     /// Ignores faults that observe mode has already recorded.
-    pub(super) fn is_accused(&self, subject: &Subject) -> bool {
+    pub(super) fn is_reported_down(&self, subject: &Subject) -> bool {
         let reports_new_fault = |verdict: &Attestation| {
             verdict.repairable_fault().is_some_and(|class| !self.has_recorded_would_act(subject, class))
         };
         let has_new_vote = |class: &FaultClass| {
-            !self.has_recorded_would_act(subject, *class) && !self.kernel.tally(subject, *class).vendors.is_empty()
+            !self.has_recorded_would_act(subject, *class)
+                && !self.kernel.tally_votes(subject, *class).vendors.is_empty()
         };
-        self.any_agent_reports(subject, reports_new_fault) || VOTABLE.iter().any(has_new_vote)
+        self.any_agent_reports(subject, reports_new_fault) || VOTABLE_CLASSES.iter().any(has_new_vote)
     }
 
     /// Whether a quorum reports that a repair for `class` helped.
@@ -111,7 +112,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether a quorum now reports HANG for a subject that was repaired for BROKEN. A brief hang before the first tick
     /// ends does not show that the repair failed, so the hang is handled as a separate fault.
-    pub(super) fn is_hung_instead(&self, subject: &Subject, class: FaultClass) -> bool {
+    pub(super) fn is_hung_after_broken_repair(&self, subject: &Subject, class: FaultClass) -> bool {
         class == FaultClass::Broken && self.kernel.quorum_reports_down(subject, FaultClass::Hang)
     }
 
@@ -124,6 +125,6 @@ impl<C: StatementCodec> Warden<C> {
     /// invocation (a WOULD_ACT receipt).
     pub(super) fn has_recorded_would_act(&self, subject: &Subject, class: FaultClass) -> bool {
         self.policy.mode == Mode::Observe
-            && subject.plan.recorded_faults.contains(&(subject.episode.incarnation, class))
+            && subject.proposer.recorded_faults.contains(&(subject.episode.incarnation, class))
     }
 }

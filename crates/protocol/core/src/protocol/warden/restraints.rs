@@ -42,20 +42,20 @@ pub enum Restraint {
     /// The unit said that it was stopping before it failed, so someone may have asked it to.
     AnnouncedStop,
     /// The unit is a timer's job, and the operator wrote no ladder for it.
-    Job,
+    TimerJob,
     /// This invocation has not passed its probe yet, and may just be slow.
     SlowStart { until: Timestamp },
     /// The service answers its probe with an error, so it is alive.
-    Unavailable,
+    AnswersWithError,
     /// The probe's command fails at once while the service runs, which may just be recovering.
-    Unclear { until: Timestamp },
+    DeadOrBusy { until: Timestamp },
 }
 
 impl Restraint {
     /// When the restraint ends, if time alone ends it.
     pub const fn until(&self) -> Option<Timestamp> {
         match self {
-            Self::SlowStart { until } | Self::Unclear { until } => Some(*until),
+            Self::SlowStart { until } | Self::DeadOrBusy { until } => Some(*until),
             _ => None,
         }
     }
@@ -68,30 +68,31 @@ impl Restraint {
 
 impl Subject {
     pub(super) fn unit_context(&self) -> &UnitContext {
-        &self.plan.circumstances.context
+        &self.proposer.circumstances.context
     }
 
     /// Whether the unit's state is unknown, as while systemd reloads, and its last known run was left alone.
     pub(super) fn is_unseen_since_stop(&self) -> bool {
-        self.unit.is_none() && self.plan.circumstances.stopped_run == Some(self.episode.incarnation)
+        self.unit.is_none() && self.proposer.circumstances.stopped_run == Some(self.episode.incarnation)
     }
 
     /// Whether this is a plain unit whose start has ended only once its probe passes. That is not so if the operator
     /// has configured a `grace`, which says how long a start takes.
     fn may_start_slowly(&self) -> bool {
-        self.policy.kind == SubjectKind::Unit && self.policy.written.grace.is_none()
+        self.policy.kind == SubjectKind::Unit && self.policy.written_keys.grace.is_none()
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn set_unit_context(&mut self, name: &SubjectName, context: UnitContext) {
         if self.kernel.subjects().contains_key(name) {
-            self.plan_mut(name).circumstances.context = context;
+            self.proposer_state_mut(name).circumstances.context = context;
         }
     }
 
-    /// What would hold back a repair of the subject now.
-    pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint> {
+    /// What would hold back a repair of the subject now: its effect on another unit, the way in which the unit went
+    /// down, its being a timer's job, or its probe's results.
+    pub(super) fn repair_restraint(&self, subject: &Subject) -> Option<Restraint> {
         let context = subject.unit_context();
         for other in &context.would_start {
             if other.subject.as_ref().is_some_and(|name| self.kernel.hold_on(name).is_some()) {
@@ -108,8 +109,10 @@ impl<C: StatementCodec> Warden<C> {
         match context.cause {
             Some(DownCause::PreventsRestart) => Some(Restraint::PreventsRestart),
             Some(DownCause::AnnouncedStop) => Some(Restraint::AnnouncedStop),
-            _ if context.is_job && !subject.policy.written.ladder => Some(Restraint::Job),
-            _ => self.probe_restraint(subject),
+            _ => {
+                let is_job_without_ladder = context.is_job && !subject.policy.written_keys.ladder;
+                if is_job_without_ladder { Some(Restraint::TimerJob) } else { self.probe_restraint(subject) }
+            }
         }
     }
 
@@ -123,7 +126,7 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
 
-        let restraint = self.restraint(subject)?;
+        let restraint = self.repair_restraint(subject)?;
         let has_fault = restraint == Restraint::AnnouncedStop
             || self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some());
         has_fault.then_some(restraint)
@@ -140,19 +143,19 @@ impl<C: StatementCodec> Warden<C> {
             _ => None,
         };
 
-        match self.agreed_restart(subject) {
+        match self.agreed_restart_caution(subject) {
             None | Some(RestartCaution::AtOnce | RestartCaution::OnlyOnce) => slow_start,
             Some(RestartCaution::AfterWait) if slow_start.is_some() => slow_start,
             Some(RestartCaution::AfterWait) => {
                 let until = self.unclear_probe_deadline(subject)?;
-                (self.now() < until).then_some(Restraint::Unclear { until })
+                (self.now() < until).then_some(Restraint::DeadOrBusy { until })
             }
-            Some(RestartCaution::Never) => Some(Restraint::Unavailable),
+            Some(RestartCaution::Never) => Some(Restraint::AnswersWithError),
         }
     }
 
     /// The least cautious restart that a quorum's BROKEN verdicts allow.
-    fn agreed_restart(&self, subject: &Subject) -> Option<RestartCaution> {
+    fn agreed_restart_caution(&self, subject: &Subject) -> Option<RestartCaution> {
         let allows = |verdict: &Attestation, restart: RestartCaution| {
             verdict.class == Some(FaultClass::Broken)
                 && subject.policy.verdict_meaning(verdict).restart_caution().is_some_and(|allowed| allowed <= restart)
@@ -162,27 +165,28 @@ impl<C: StatementCodec> Warden<C> {
             .find(|restart| self.kernel.quorum_reports(subject, |verdict| allows(verdict, *restart)))
     }
 
-    /// How long the subject's start may take.
-    fn start_allowance(&self, subject: &Subject) -> Duration {
-        let doublings = subject.plan.circumstances.slow_restarts;
-        subject.policy.written.grace.unwrap_or(paging_delay(&self.policy.timing) * (2 << doublings))
+    /// How long the subject's start may take: the configured `grace`, or else twice the paging delay, doubled again for
+    /// each run in a row that was restarted before it passed its probe.
+    fn allowed_start_time(&self, subject: &Subject) -> Duration {
+        let doublings = subject.proposer.circumstances.slow_restarts;
+        subject.policy.written_keys.grace.unwrap_or(paging_delay(&self.policy.timing) * (2 << doublings))
     }
 
     /// When a running service whose probe fails may be restarted, although nothing shows that it is dead.
     fn unclear_probe_deadline(&self, subject: &Subject) -> Option<Timestamp> {
-        let failing_since = subject.plan.downtime.since.unwrap_or(self.now());
-        Some(failing_since.max(subject.unit?.active_since?) + self.start_allowance(subject))
+        let failing_since = subject.proposer.downtime.down_since.unwrap_or(self.now());
+        Some(failing_since.max(subject.unit?.active_since?) + self.allowed_start_time(subject))
     }
 
     /// When an invocation that has never passed its probe may be restarted. `None` if it has passed, or if the warden
     /// does not wait for this subject's slow starts.
     pub(super) fn slow_start_deadline(&self, subject: &Subject) -> Option<Timestamp> {
         let unit = subject.unit?;
-        let has_passed_probe = subject.plan.circumstances.proven_run == Some(unit.incarnation);
+        let has_passed_probe = subject.proposer.circumstances.proven_run == Some(unit.incarnation);
         if has_passed_probe || !subject.may_start_slowly() {
             return None;
         }
-        Some(unit.active_since? + self.start_allowance(subject))
+        Some(unit.active_since? + self.allowed_start_time(subject))
     }
 
     /// Whether a unit that was left alone turns out to have crashed.
@@ -190,47 +194,48 @@ impl<C: StatementCodec> Warden<C> {
     /// systemd must show a crash. If this invocation was stopped, that is not enough: its cause must show a failure, or
     /// its start limit must have refused a start.
     pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
-        let known = &subject.plan.circumstances;
+        let circumstances = &subject.proposer.circumstances;
         let shows_failure = matches!(
-            known.context.cause,
+            circumstances.context.cause,
             Some(DownCause::FailureOf(_) | DownCause::AnnouncedStop | DownCause::PreventsRestart)
         );
-        let was_refused_start =
-            known.context.hit_start_limit() || subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
-        let was_stopped = known.stopped_run == Some(subject.episode.incarnation);
+        let was_refused_start = circumstances.context.hit_start_limit()
+            || subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
+        let was_stopped = circumstances.stopped_run == Some(subject.episode.incarnation);
 
         self.kernel.has_crashed(subject) && (shows_failure || was_refused_start || !was_stopped)
     }
 
     /// Notes the invocations that were stopped, and those that have passed their probe.
-    pub(super) fn track_runs(&mut self) {
+    pub(super) fn track_stopped_and_proven_runs(&mut self) {
         let is_stopped = |subject: &Subject| {
             let reading = self.kernel.unit_reading(subject);
             matches!(reading, Some(UnitReading::Operator(reason)) if reason != Reason::Exited)
         };
         for name in &self.subject_names_where(is_stopped) {
-            self.plan_mut(name).circumstances.stopped_run = self.subject(name).unit.map(|unit| unit.incarnation);
+            self.proposer_state_mut(name).circumstances.stopped_run =
+                self.subject(name).unit.map(|unit| unit.incarnation);
         }
 
         let has_first_pass = |subject: &Subject| {
             subject.may_start_slowly()
-                && subject.plan.circumstances.proven_run != Some(subject.episode.incarnation)
+                && subject.proposer.circumstances.proven_run != Some(subject.episode.incarnation)
                 && self.reported_health(subject).is_up()
         };
         for name in &self.subject_names_where(has_first_pass) {
             let run = self.subject(name).episode.incarnation;
-            let known = &mut self.plan_mut(name).circumstances;
-            known.proven_run = Some(run);
-            known.slow_restarts = 0;
+            let circumstances = &mut self.proposer_state_mut(name).circumstances;
+            circumstances.proven_run = Some(run);
+            circumstances.slow_restarts = 0;
         }
     }
 
     /// Gives the next start twice as long, if the invocation that a step has replaced had never passed its probe.
     pub(super) fn count_slow_restart(&mut self, name: &SubjectName, replaced: Incarnation) {
         let may_start_slowly = self.subject(name).may_start_slowly();
-        let known = &mut self.plan_mut(name).circumstances;
-        if may_start_slowly && known.proven_run != Some(replaced) {
-            known.slow_restarts = (known.slow_restarts + 1).min(MAX_DOUBLINGS);
+        let circumstances = &mut self.proposer_state_mut(name).circumstances;
+        if may_start_slowly && circumstances.proven_run != Some(replaced) {
+            circumstances.slow_restarts = (circumstances.slow_restarts + 1).min(MAX_DOUBLINGS);
         }
     }
 }

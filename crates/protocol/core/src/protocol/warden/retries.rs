@@ -8,7 +8,7 @@
 //!   bounds the total.
 //! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).
 
-use super::moves::Move;
+use super::moves::EpisodeMove;
 use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
@@ -38,7 +38,7 @@ const MAX_AUTO_RESTART: Duration = Duration::from_secs(300);
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Retries {
     /// When the interval before the next retry began. `None` if that retry needs no interval.
-    waits_from: Option<Timestamp>,
+    interval_began_at: Option<Timestamp>,
     postponed_until: Timestamp,
     is_under_way: bool,
     /// A quorum has reported a damaged datastore, which another start could damage further.
@@ -67,7 +67,7 @@ impl RetryOutlook {
 
 impl Subject {
     pub(super) fn is_retrying(&self) -> bool {
-        self.plan.retries.is_some_and(|retries| retries.is_under_way)
+        self.proposer.retries.is_some_and(|retries| retries.is_under_way)
     }
 
     /// Whether the verdict reports a fault that a later restart may fix. A service that hangs is seen only as a failing
@@ -111,7 +111,9 @@ impl Subject {
         }
 
         // A failed unit may have hit its start limit, which only `reset-failed` clears.
-        let preferred = if self.is_failed() { Action::ResetFailed } else { Action::Restart };
+        let preferred = if self.is_unit_failed() { Action::ResetFailed } else { Action::Restart };
+        // Choose among the restart steps that need no approval, but never look past an approval step that the ladder
+        // has not passed yet. Take the preferred action if there is such a step, and otherwise the first.
         (0..)
             .map(Rung)
             .zip(&self.policy.ladder)
@@ -129,19 +131,26 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether the subject's ladder is paused, and by what. It stays paused during a retry.
-    pub(super) fn paused_by(&self, subject: &Subject) -> Option<HeldBy> {
-        match subject.state {
-            EpisodeState::Held(by) => Some(by),
-            _ if !subject.is_retrying() => None,
-            _ if subject.is_ladder_spent() => Some(HeldBy::Ladder),
-            _ if self.check_ladder_budgets(subject).is_err() => Some(HeldBy::Budget),
-            _ => None,
+    pub(super) fn ladder_paused_by(&self, subject: &Subject) -> Option<HeldBy> {
+        if let EpisodeState::Held(by) = subject.state {
+            return Some(by);
+        }
+        if !subject.is_retrying() {
+            return None;
+        }
+
+        if subject.is_ladder_spent() {
+            Some(HeldBy::Ladder)
+        } else if self.check_ladder_budgets(subject).is_err() {
+            Some(HeldBy::Budget)
+        } else {
+            None
         }
     }
 
     /// When a subject whose ladder or budget is spent gets its next restart, or why it gets none.
     pub(super) fn retry_outlook(&self, subject: &Subject) -> RetryOutlook {
-        let Some(retries) = subject.plan.retries.filter(|retries| self.can_retry(subject, retries)) else {
+        let Some(retries) = subject.proposer.retries.filter(|retries| self.can_retry(subject, retries)) else {
             return self.next_refill_while_down(subject).map_or(RetryOutlook::NeedsOperator, RetryOutlook::Refill);
         };
         if let Some(due) = subject.auto_restart_at() {
@@ -151,29 +160,31 @@ impl<C: StatementCodec> Warden<C> {
             return RetryOutlook::NoBudget(spent);
         }
 
-        let cooled_down = self.now() + self.kernel.cool_down_left(subject);
-        let unrestrained = self.restraint(subject).and_then(|restraint| restraint.until()).unwrap_or_default();
-        let waited = retries.waits_from.map_or(self.now(), |from| from + self.retry_interval(subject));
+        let cool_down_end = self.now() + self.kernel.cool_down_left(subject);
+        let restraint_end = self.repair_restraint(subject).and_then(|restraint| restraint.until()).unwrap_or_default();
+        let interval_end = retries.interval_began_at.map_or(self.now(), |from| from + self.retry_interval(subject));
         RetryOutlook::Retry(
-            waited.max(retries.postponed_until).max(subject.retry_from).max(cooled_down).max(unrestrained),
+            interval_end.max(retries.postponed_until).max(subject.retry_from).max(cool_down_end).max(restraint_end),
         )
     }
 
+    /// How long to wait before the next retry. The short intervals apply only to a crashed unit whose retries spend no
+    /// configured limit.
     fn retry_interval(&self, subject: &Subject) -> Duration {
         let spends_limit = subject.ledger.is_hard_cap() || self.kernel.has_node_limit();
         let minutes = if self.kernel.has_crashed(subject) && !spends_limit { SHORT_INTERVALS } else { LONG_INTERVALS };
-        Duration::from_mins(minutes[subject.plan.retry_interval])
+        Duration::from_mins(minutes[subject.proposer.retry_interval_index])
     }
 
     /// Whether the subject's fault may be retried at all, leaving the timing and the budgets aside.
     fn can_retry(&self, subject: &Subject, retries: &Retries) -> bool {
         // Just after a restart there are no verdicts yet, so the fault is taken to be the same as before.
-        let has_other_fault = subject.plan.needs_good_tick
+        let has_other_fault = subject.proposer.needs_good_tick
             || self.kernel.quorum_reports(subject, |verdict| reported_fault(verdict).is_some());
         self.policy.mode == Mode::Act
             && !retries.has_damaged_datastore
             && !subject.unit_context().is_job
-            && self.restraint(subject).is_none_or(|restraint| restraint.until().is_some())
+            && self.repair_restraint(subject).is_none_or(|restraint| restraint.until().is_some())
             && subject.retry_step().is_some()
             && (self.quorum_wants_retry(subject) || !has_other_fault)
     }
@@ -196,27 +207,28 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Starts a retry of a Held subject, if one is due.
-    pub(super) fn retry_move(&self, subject: &Subject) -> Option<Move> {
+    pub(super) fn retry_move(&self, subject: &Subject) -> Option<EpisodeMove> {
         let is_due = matches!(self.retry_outlook(subject), RetryOutlook::Retry(due) if due <= self.now())
             && self.quorum_wants_retry(subject)
             && !self.kernel.is_held_or_stopped(subject)
             && !self.expects_runbook(&subject.name);
-        if is_due { subject.retry_step().map(Move::Retry) } else { None }
+        if is_due { subject.retry_step().map(EpisodeMove::Retry) } else { None }
     }
 
     /// Schedules the first retry of each Held subject, and notes what rules out further ones.
     pub(super) fn schedule_retries(&mut self) {
-        let accumulated = self.kernel.total_uptime();
+        // The intervals start over for a subject that has long been healthy.
+        let total_uptime = self.kernel.total_uptime();
         let is_steady = |subject: &Subject| {
-            subject.plan.retry_interval > 0 && subject.ledger.is_steady_for(START_OVER_AFTER, accumulated)
+            subject.proposer.retry_interval_index > 0 && subject.ledger.is_healthy_for(START_OVER_AFTER, total_uptime)
         };
         for name in &self.subject_names_where(is_steady) {
-            self.plan_mut(name).retry_interval = 0;
+            self.proposer_state_mut(name).retry_interval_index = 0;
         }
 
         // A report of a damaged datastore takes a subject out of Held, for the copy.
         let is_held =
-            |subject: &Subject| matches!(subject.state, EpisodeState::Held(_)) || subject.plan.retries.is_some();
+            |subject: &Subject| matches!(subject.state, EpisodeState::Held(_)) || subject.proposer.retries.is_some();
         for name in &self.subject_names_where(is_held) {
             let subject = self.subject(name);
             let has_damaged_datastore =
@@ -225,8 +237,8 @@ impl<C: StatementCodec> Warden<C> {
             let is_slow_start = self.slow_start_deadline(subject).is_some();
             let waits_from = if is_slow_start { None } else { Some(self.now()) };
 
-            let retries = self.plan_mut(name).retries.get_or_insert(Retries {
-                waits_from,
+            let retries = self.proposer_state_mut(name).retries.get_or_insert(Retries {
+                interval_began_at: waits_from,
                 postponed_until: Timestamp::ZERO,
                 is_under_way: false,
                 has_damaged_datastore,
@@ -236,29 +248,29 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn start_retry(&mut self, name: &SubjectName, step: Rung) {
-        if let Some(retries) = &mut self.plan_mut(name).retries {
+        if let Some(retries) = &mut self.proposer_state_mut(name).retries {
             retries.is_under_way = true;
         }
-        self.start_detour(name, step, StateReason::Retry);
+        self.start_out_of_order_step(name, step, StateReason::Retry);
     }
 
     /// Lengthens the interval, if the repair that has just run was a retry.
     pub(super) fn lengthen_retry_interval(&mut self, name: &SubjectName) {
         let now = self.now();
-        let plan = self.plan_mut(name);
-        if let Some(retries) = &mut plan.retries
+        let proposer = self.proposer_state_mut(name);
+        if let Some(retries) = &mut proposer.retries
             && retries.is_under_way
         {
-            retries.waits_from = Some(now);
-            plan.retry_interval = (plan.retry_interval + 1).min(LONG_INTERVALS.len() - 1);
+            retries.interval_began_at = Some(now);
+            proposer.retry_interval_index = (proposer.retry_interval_index + 1).min(LONG_INTERVALS.len() - 1);
         }
     }
 
     /// Ends or calls off a retry. The subject returns to Held, or to Healthy if its ladder is no longer paused.
     pub(super) fn end_retry(&mut self, name: &SubjectName, reason: StateReason) {
-        let state = self.paused_by(self.subject(name)).map_or(EpisodeState::Healthy, EpisodeState::Held);
+        let state = self.ladder_paused_by(self.subject(name)).map_or(EpisodeState::Healthy, EpisodeState::Held);
         let earliest = self.now() + POSTPONEMENT;
-        if let Some(retries) = &mut self.plan_mut(name).retries {
+        if let Some(retries) = &mut self.proposer_state_mut(name).retries {
             retries.is_under_way = false;
             retries.postponed_until = earliest;
         }

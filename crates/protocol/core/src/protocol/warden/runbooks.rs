@@ -33,8 +33,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct RunbookProposer {
     /// Makes untrusted text safe to put in a page.
-    quote: Option<fn(&str) -> String>,
-    cases: BTreeMap<SubjectName, RunbookCase>,
+    quote_untrusted: Option<fn(&str) -> String>,
+    votings: BTreeMap<SubjectName, RunbookVoting>,
     /// For each runbook that is barred from starting automatically (`saved.marks`), the time since which its problem
     /// has been gone.
     solved_since: BTreeMap<String, Timestamp>,
@@ -44,20 +44,20 @@ pub(super) struct RunbookProposer {
     blamed: BTreeMap<String, blame::BlamedStep>,
     /// The subject whose runbook is ready to start and waits only for a repair slot, the fleet's permission to restart
     /// k3s.
-    pub(super) wants_slot: Option<SubjectName>,
+    pub(super) subject_awaiting_slot: Option<SubjectName>,
 }
 
 /// The state of the vote on which runbook to run for one subject.
 #[derive(Clone, Debug, Default, Hash)]
-struct RunbookCase {
+struct RunbookVoting {
     /// When the subject's problem was first seen, or when the latest runbook step ended. `None` if no vote is open.
     opened_at: Option<Timestamp>,
     /// When the problem was last seen.
-    seen_at: Timestamp,
+    problem_seen_at: Timestamp,
     /// The start of the unbroken period in which a quorum has reported the subject as hung.
     hung_since: Option<Timestamp>,
     /// When each runbook last applied, by index. In a crash loop, a runbook applies only part of the time.
-    applied_at: BTreeMap<usize, Timestamp>,
+    last_applicable_at: BTreeMap<usize, Timestamp>,
     poll: Option<models::ModelPoll>,
     /// Why no runbook was chosen automatically, so that the operator must decide. This text is added to the page.
     declined_because: Option<String>,
@@ -66,7 +66,7 @@ struct RunbookCase {
 impl RunbookProposer {
     /// Makes untrusted text safe to put in a page.
     fn quoted(&self, text: &str) -> String {
-        match self.quote {
+        match self.quote_untrusted {
             Some(quote) => quote(text),
             None => format!("{text:?}"),
         }
@@ -76,21 +76,22 @@ impl RunbookProposer {
 /// What the kernel's state means to the proposers.
 impl kernel::RunbookStore {
     /// Why this runbook does not start automatically, if it is barred.
-    fn mark(&self, runbook: &Runbook) -> Option<RunbookMark> {
+    fn runbook_mark(&self, runbook: &Runbook) -> Option<RunbookMark> {
         self.saved.marks.get(&runbook.name).copied()
     }
 
     /// Whether a runbook is in progress or an operator's order is pending. The warden must then wake on a timer, so
     /// that the work advances even if no agent sends anything.
     pub(super) fn needs_timer(&self) -> bool {
-        !self.saved.transactions.is_empty() || self.order.is_some()
+        !self.saved.transactions.is_empty() || self.operator_order.is_some()
     }
 
     /// Whether any runbook has an open transaction on the subject.
-    pub(super) fn is_working_on(&self, subject: &SubjectName) -> bool {
+    pub(super) fn has_open_runbook(&self, subject: &SubjectName) -> bool {
         self.saved.transactions_on(subject).next().is_some()
     }
 
+    /// Whether the subject's ladder must wait for one of its open runbooks.
     pub(super) fn blocks_ladder(&self, subject: &SubjectName) -> bool {
         self.saved.transactions_on(subject).any(RunbookTransaction::blocks_ladder)
     }
@@ -98,14 +99,15 @@ impl kernel::RunbookStore {
     /// Whether a runbook's step or undo is running on the subject, or an undo may still follow. While this is true, the
     /// node keeps its fleet slot (its permission to restart k3s).
     pub(super) fn may_act_on(&self, subject: &SubjectName) -> bool {
-        self.saved.transactions_on(subject).any(|open| !open.runbook.undo.is_empty())
+        self.saved.transactions_on(subject).any(|transaction| !transaction.runbook.undo.is_empty())
             || self.running_runbook(Some(subject)).is_some()
     }
 
-    /// The state to display for a subject whose runbook has started but has not yet been kept or undone. `own` is the
-    /// state of its ladder, which shows instead if the ladder is at work.
-    pub(super) fn displayed_state(&self, subject: &SubjectName, own: &EpisodeState) -> Option<StateName> {
-        let is_shown = self.blocks_ladder(subject) || (*own == EpisodeState::Healthy && self.is_working_on(subject));
+    /// The state to display for a subject whose runbook has started but has not yet been kept or undone. `None` if
+    /// there is no such runbook, or if `ladder_state` should show instead because the ladder is at work.
+    pub(super) fn displayed_state(&self, subject: &SubjectName, ladder_state: &EpisodeState) -> Option<StateName> {
+        let is_shown =
+            self.blocks_ladder(subject) || (*ladder_state == EpisodeState::Healthy && self.has_open_runbook(subject));
         if !is_shown {
             None
         } else if self.running_runbook(Some(subject)).is_some() {
@@ -117,10 +119,11 @@ impl kernel::RunbookStore {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn init_runbook_cases(&mut self, quote: Option<fn(&str) -> String>) {
+    pub(super) fn init_runbook_votings(&mut self, quote: Option<fn(&str) -> String>) {
         let with_runbooks = self.subject_names_where(|subject| subject.ballots.is_some());
-        self.runbooks.cases = with_runbooks.into_iter().map(|name| (name, RunbookCase::default())).collect();
-        self.runbooks.quote = quote;
+        self.runbook_proposer.votings =
+            with_runbooks.into_iter().map(|name| (name, RunbookVoting::default())).collect();
+        self.runbook_proposer.quote_untrusted = quote;
     }
 
     /// Lets the runbooks that pass `test` start automatically again, like [`Self::rearm_runbooks`]. It skips a runbook
@@ -138,9 +141,11 @@ impl<C: StatementCodec> Warden<C> {
     /// Allows the runbooks selected by the predicate `test` to start automatically again, except those that have
     /// not ended or that the operator undid.
     fn rearm_runbooks(&mut self, test: impl Fn(&Runbook) -> bool) {
-        for runbook in self.kernel.runbooks().list.clone().iter().filter(|runbook| test(runbook)) {
+        for runbook in self.kernel.runbooks().configured.clone().iter().filter(|runbook| test(runbook)) {
             if self.kernel.runbooks().saved.transaction(&runbook.name).is_none() {
-                self.kernel.marks_mut().retain(|name, mark| *name != runbook.name || *mark == RunbookMark::Undone);
+                self.kernel
+                    .runbook_marks_mut()
+                    .retain(|name, mark| *name != runbook.name || *mark == RunbookMark::Undone);
             }
         }
     }
@@ -148,15 +153,15 @@ impl<C: StatementCodec> Warden<C> {
     /// Gives a new incident its own vote on runbooks, and its own attempts. If a runbook is still being verified, this
     /// is left to the judgement of that runbook.
     pub(super) fn renew_runbooks(&mut self, name: &SubjectName) {
-        if self.runbooks.cases.contains_key(name) && !self.kernel.runbooks().is_working_on(name) {
+        if self.runbook_proposer.votings.contains_key(name) && !self.kernel.runbooks().has_open_runbook(name) {
             self.rearm_runbooks_if_safe(|runbook| runbook.subject == *name && !runbook.preventive);
-            self.reset_case_and_ballots(name, false);
+            self.reset_voting_and_ballots(name, false);
         }
     }
 
     /// Passes the model's answer in a verified ballot to the open question, if there is one.
     pub(super) fn note_model_answer(&mut self, persona: &PersonaId, ballot: &RunbookBallot) {
-        let poll = self.runbooks.cases.get_mut(&ballot.subject).and_then(|case| case.poll.as_mut());
+        let poll = self.runbook_proposer.votings.get_mut(&ballot.subject).and_then(|voting| voting.poll.as_mut());
         if let Some(poll) = poll
             && let Some(answer) = &ballot.answer
         {
@@ -166,19 +171,19 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Advances the runbooks in progress, and chooses the next one.
     pub(super) fn advance_runbooks(&mut self) {
-        self.runbooks.wants_slot = None;
+        self.runbook_proposer.subject_awaiting_slot = None;
         if !self.kernel.journal().is_usable() {
             return;
         }
 
-        self.follow_runbook_order();
+        self.carry_out_runbook_order();
         let end = self.kernel.end_command_if_overdue();
         self.handle_command_end(end);
 
         self.judge_transactions();
-        self.review_blame();
-        for name in self.runbooks.cases.keys().cloned().collect::<Vec<_>>() {
-            self.update_runbook_case(&name);
+        self.rearm_wrongly_blamed_runbooks();
+        for name in self.runbook_proposer.votings.keys().cloned().collect::<Vec<_>>() {
+            self.update_runbook_voting(&name);
             self.choose_runbook(&name);
         }
         self.kernel.save_runbooks();

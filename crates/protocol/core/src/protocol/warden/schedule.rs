@@ -8,7 +8,7 @@
 //!   out the subjects of any f vendors, since f vendors may fail on a healthy host. The node is frozen again only after
 //!   such reports have been absent for `pair_freeze`.
 
-use super::{EpisodeState, Subject, VOTABLE, Warden};
+use super::{EpisodeState, Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::CertifiedFault;
 use crate::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason};
@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(super) struct MassAccusation {
     since: Timestamp,
     /// When a quorum last reported most subjects down.
-    pub(super) seen: Timestamp,
+    pub(super) last_seen_at: Timestamp,
 }
 
 impl<C: StatementCodec> Warden<C> {
@@ -35,7 +35,7 @@ impl<C: StatementCodec> Warden<C> {
         let ready_before = self.subjects().any(|other| match &other.state {
             EpisodeState::Certified(waiting) => {
                 other.name != subject.name
-                    && !self.is_gated(other)
+                    && !self.is_certified_without_slot(other)
                     && waiting.place.is_some_and(|theirs| theirs < place)
                     && self.kernel.cool_down_left(other).is_zero()
             }
@@ -77,7 +77,7 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
             self.places_assigned += 1;
-            if let Some(certified) = self.kernel.certified_mut(&name) {
+            if let Some(certified) = self.kernel.certified_fault_mut(&name) {
                 certified.place = Some(self.places_assigned);
             }
         }
@@ -92,7 +92,7 @@ impl<C: StatementCodec> Warden<C> {
         detection: Duration,
     ) {
         self.faults_certified += 1;
-        self.note_fault(name, class);
+        self.note_if_good_tick_needed(name, class);
         let cool_down = self.subject(name).ledger.cool_down_left(self.kernel.total_uptime());
         let certified = CertifiedFault {
             class,
@@ -116,7 +116,7 @@ impl<C: StatementCodec> Warden<C> {
     /// now.
     pub(super) fn mass_freeze_end(&self) -> Option<Timestamp> {
         let mass = self.mass_accusation?;
-        if mass.seen != self.now() {
+        if mass.last_seen_at != self.now() {
             return None;
         }
 
@@ -146,14 +146,14 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now();
         if self.kernel.all_voters().count(accusers.map(|(accuser, _)| *accuser)).is_quorum() {
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
-            self.mass_accusation = Some(MassAccusation { since, seen: now });
+            self.mass_accusation = Some(MassAccusation { since, last_seen_at: now });
         }
 
         // When most subjects are reported down at once, HANG and BROKEN repairs pause for up to `pair_freeze`. Forget
         // the event only once such reports have been absent for that long. Otherwise reports that come and go would
         // start a new pause each time.
         let freeze = self.policy.timing.pair_freeze;
-        self.mass_accusation = self.mass_accusation.filter(|mass| now.saturating_since(mass.seen) < freeze);
+        self.mass_accusation = self.mass_accusation.filter(|mass| now.saturating_since(mass.last_seen_at) < freeze);
     }
 
     /// Whether `accuser` reports a majority of the subjects down, not counting its own. The majority must remain even
@@ -177,46 +177,47 @@ impl<C: StatementCodec> Warden<C> {
         total > left_out.into_iter().take(self.kernel.roster().f()).sum()
     }
 
-    /// When [`super::WardenInput::Timer`] is due next.
+    /// When [`super::WardenInput::Timer`] is due next: the earliest future time at which a state, vote, verdict, hold,
+    /// freeze or cool-down ends, or a budget refills.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let mut due: Vec<Timestamp> = Vec::new();
-        let uptime_to_timestamp =
-            |accumulated: Duration| self.now() + accumulated.saturating_sub(self.kernel.total_uptime());
+        let mut deadlines: Vec<Timestamp> = Vec::new();
+        let uptime_to_timestamp = |uptime: Duration| self.now() + uptime.saturating_sub(self.kernel.total_uptime());
 
         for subject in self.subjects() {
-            due.extend(subject.state.deadline());
+            deadlines.extend(subject.state.deadline());
             if subject.state.is_open() && subject.state != EpisodeState::Healthy {
-                due.extend(
-                    VOTABLE.iter().filter_map(|class| {
+                deadlines.extend(
+                    VOTABLE_CLASSES.iter().filter_map(|class| {
                         subject.votes.expires_at(self.now(), self.kernel.vote_ttl(subject, *class))
                     }),
                 );
                 let expiries = subject.verdicts.values().map(|verdict| verdict.heard_at + self.kernel.verdict_ttl());
-                due.extend(expiries.map(|at| at + Duration::from_nanos(1)));
-                due.push(subject.plan.challenge_from);
-                due.push(self.grace_until);
+                deadlines.extend(expiries.map(|at| at + Duration::from_nanos(1)));
+                deadlines.push(subject.proposer.no_challenge_before);
+                deadlines.push(self.grace_until);
             }
 
             if let EpisodeState::Acting(acting) = &subject.state {
-                due.push(acting.slot_until);
+                deadlines.push(acting.slot_until);
             }
             if let EpisodeState::Certified(_) = subject.state {
-                due.push(self.now() + self.kernel.cool_down_left(subject));
+                deadlines.push(self.now() + self.kernel.cool_down_left(subject));
             }
-            due.extend(subject.ledger.earns_at(&subject.policy.budget, &self.policy.timing).map(uptime_to_timestamp));
+            deadlines
+                .extend(subject.ledger.earns_at(&subject.policy.budget, &self.policy.timing).map(uptime_to_timestamp));
             if subject.state == EpisodeState::Held(HeldBy::Budget) {
                 // Check again in a minute, because the daily repair limit may have reset by then.
-                due.push(self.now() + Duration::from_secs(60));
+                deadlines.push(self.now() + Duration::from_secs(60));
             }
         }
 
-        due.extend(self.mass_freeze_end());
+        deadlines.extend(self.mass_freeze_end());
         if self.kernel.runbooks().needs_timer() {
-            due.push(self.now() + Duration::from_secs(1));
+            deadlines.push(self.now() + Duration::from_secs(1));
         }
-        due.extend(self.kernel.holds().values().filter_map(|hold| hold.ends));
-        due.extend(self.kernel.next_uptime_save().map(uptime_to_timestamp));
+        deadlines.extend(self.kernel.holds().values().filter_map(|hold| hold.ends_at));
+        deadlines.extend(self.kernel.next_uptime_save().map(uptime_to_timestamp));
 
-        due.into_iter().filter(|at| *at > self.now()).min()
+        deadlines.into_iter().filter(|at| *at > self.now()).min()
     }
 }

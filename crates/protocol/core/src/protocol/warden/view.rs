@@ -17,31 +17,32 @@ impl<C: StatementCodec> Warden<C> {
     /// The state to display for a subject. Its own state can be overridden by a hold, a damaged journal, a runbook in
     /// progress, or `Frozen`, which means that the warden has paused HANG and BROKEN repairs.
     pub(super) fn displayed_state(&self, subject: &Subject) -> StateName {
-        let own = subject.state.name();
+        let episode_state = subject.state.name();
         if self.kernel.journal().damage.is_some() {
             return StateName::Held;
         }
         if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
             return StateName::Held;
         }
-        if own != StateName::Operator
+        if episode_state != StateName::Operator
             && let Some(state) = self.kernel.runbooks().displayed_state(&subject.name, &subject.state)
         {
             return state;
         }
 
-        let class = subject.state.class().or_else(|| self.reported_class(&subject.verdicts));
-        let is_soft_fault = class.is_some_and(|class| class.evidence() == EvidenceStrength::Soft && class.is_votable());
-        let is_frozen = match own {
+        let class = subject.state.class().or_else(|| self.most_reported_class(&subject.verdicts));
+        let is_hang_or_broken =
+            class.is_some_and(|class| class.evidence() == EvidenceStrength::Soft && class.is_votable());
+        let is_frozen = match episode_state {
             StateName::Healthy => self.is_host_in_doubt(subject),
-            StateName::Suspect | StateName::Challenged => is_soft_fault && self.is_frozen(subject),
+            StateName::Suspect | StateName::Challenged => is_hang_or_broken && self.is_frozen(subject),
             _ => false,
         };
-        if is_frozen { StateName::Frozen } else { own }
+        if is_frozen { StateName::Frozen } else { episode_state }
     }
 
     /// What pauses the subject's repairs, for display.
-    fn held_by(&self, subject: &Subject) -> Option<HeldBy> {
+    fn displayed_held_by(&self, subject: &Subject) -> Option<HeldBy> {
         if self.kernel.journal().damage.is_some() {
             Some(HeldBy::Journal)
         } else if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
@@ -49,7 +50,7 @@ impl<C: StatementCodec> Warden<C> {
         } else if self.kernel.runbooks().blocks_ladder(&subject.name) {
             None
         } else {
-            self.paused_by(subject)
+            self.ladder_paused_by(subject)
         }
     }
 
@@ -67,9 +68,9 @@ impl<C: StatementCodec> Warden<C> {
                 vendor: agent.vendor.clone(),
                 session: agent.session().map(|session| session.incarnation),
                 heartbeat_at: agent.heartbeat_at,
-                live: self.is_live(agent, now),
-                quarantined: agent.quarantined,
-                health: agent.health,
+                live: self.is_agent_live(agent, now),
+                quarantined: agent.is_quarantined,
+                health: agent.overload_score,
                 policy_matches: agent.policy_matches,
             })
             .collect();
@@ -81,7 +82,7 @@ impl<C: StatementCodec> Warden<C> {
             .chain(self.kernel.fleet_hold().map(|hold| (&None, hold)))
             .map(|(subject, hold)| HoldStatus {
                 subject: subject.clone(),
-                uid: hold.by.encode(),
+                uid: hold.owner.encode(),
                 reason: hold.reason.clone(),
                 until: hold.until,
             })
@@ -117,9 +118,10 @@ impl<C: StatementCodec> Warden<C> {
         self.subjects().filter_map(|subject| Some((subject.name.clone(), self.check_ladder_budgets(subject).err()?)))
     }
 
-    /// The reason to display with [`Self::displayed_state`].
+    /// The reason to display with [`Self::displayed_state`]. A hold, a damaged journal, a runbook, a stop or a spent
+    /// limit can replace the reason that was recorded with the subject's state.
     fn displayed_reason(&self, subject: &Subject) -> StateReason {
-        match self.held_by(subject) {
+        match self.displayed_held_by(subject) {
             Some(HeldBy::Operator) => StateReason::Hold,
             Some(HeldBy::Journal) => StateReason::Journal,
             None if self.kernel.runbooks().displayed_state(&subject.name, &subject.state).is_some() => {
@@ -140,27 +142,29 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn subject_status(&self, subject: &Subject, live: &BTreeSet<VendorId>) -> SubjectStatus {
-        let voters = self.kernel.voters_on(subject).count(live);
+    /// A snapshot of one subject. Its `margin` is how many of the `live_vendors` could stop voting without losing the
+    /// quorum.
+    fn subject_status(&self, subject: &Subject, live_vendors: &BTreeSet<VendorId>) -> SubjectStatus {
+        let voters = self.kernel.eligible_voters(subject).count(live_vendors);
         let margin =
             i32::try_from(voters.voted).unwrap_or(i32::MAX) - i32::try_from(voters.required).unwrap_or(i32::MAX);
-        let votes = super::VOTABLE
+        let votes = super::VOTABLE_CLASSES
             .iter()
-            .flat_map(|class| self.kernel.tally(subject, *class).votes)
+            .flat_map(|class| self.kernel.tally_votes(subject, *class).votes)
             .map(|vote| (**vote).clone())
             .collect();
 
         SubjectStatus {
             subject: subject.name.clone(),
             state: self.displayed_state(subject),
-            held_by: self.held_by(subject),
+            held_by: self.displayed_held_by(subject),
             reason: self.displayed_reason(subject).as_str(),
             episode: subject.episode.id,
             round: subject.episode.round,
             rung: subject.episode.rung,
             incarnation: subject.unit.map_or(subject.episode.incarnation, |unit| unit.incarnation),
             pid: subject.unit.and_then(|unit| unit.main_pid),
-            class: subject.state.class().or_else(|| self.reported_class(&subject.verdicts)),
+            class: subject.state.class().or_else(|| self.most_reported_class(&subject.verdicts)),
             verdicts: subject
                 .verdicts
                 .iter()
@@ -168,7 +172,7 @@ impl<C: StatementCodec> Warden<C> {
                 .collect(),
             votes,
             budget: subject.ledger.tokens,
-            deadline: match (&subject.state, self.held_by(subject)) {
+            deadline: match (&subject.state, self.displayed_held_by(subject)) {
                 (EpisodeState::Held(_), Some(HeldBy::Ladder | HeldBy::Budget))
                     if !self.kernel.is_held_or_stopped(subject) =>
                 {
@@ -177,33 +181,36 @@ impl<C: StatementCodec> Warden<C> {
                 (state, _) => state.deadline(),
             },
             margin,
-            since: subject.since,
+            since: subject.state_since,
         }
     }
 
     /// The limit that keeps a Held subject from its next step or retry.
     fn blocking_limit(&self, subject: &Subject) -> Option<BudgetSpent> {
-        match self.retry_outlook(subject) {
-            RetryOutlook::NoBudget(spent) => Some(spent),
-            _ if subject.state == EpisodeState::Held(HeldBy::Budget) => self.check_ladder_budgets(subject).err(),
-            _ => None,
+        if let RetryOutlook::NoBudget(spent) = self.retry_outlook(subject) {
+            return Some(spent);
+        }
+        if subject.state == EpisodeState::Held(HeldBy::Budget) {
+            self.check_ladder_budgets(subject).err()
+        } else {
+            None
         }
     }
 
     /// Whether an agent is live, and has not shown a roster or policy that differs from the warden's.
     pub(super) fn can_vote(&self, agent: &AgentRecord, now: Timestamp) -> bool {
-        self.is_live(agent, now) && agent.policy_matches != Some(false)
+        self.is_agent_live(agent, now) && agent.policy_matches != Some(false)
     }
 
     /// Whether an agent has a session and a recent heartbeat, and is not quarantined.
-    pub(super) fn is_live(&self, agent: &AgentRecord, now: Timestamp) -> bool {
+    pub(super) fn is_agent_live(&self, agent: &AgentRecord, now: Timestamp) -> bool {
         let heartbeat_age = agent.heartbeat_at.and_then(|at| at.age_at(now));
         let is_fresh = heartbeat_age.is_some_and(|age| age <= self.kernel.verdict_ttl());
-        is_fresh && agent.session().is_some() && !agent.quarantined
+        is_fresh && agent.session().is_some() && !agent.is_quarantined
     }
 
     /// The most common fault class among the fresh verdicts. Used only for display.
-    fn reported_class(&self, verdicts: &BTreeMap<PersonaId, ReportedVerdict>) -> Option<FaultClass> {
+    fn most_reported_class(&self, verdicts: &BTreeMap<PersonaId, ReportedVerdict>) -> Option<FaultClass> {
         let mut counts: BTreeMap<FaultClass, usize> = BTreeMap::new();
         let fresh = verdicts
             .values()

@@ -1,7 +1,7 @@
 //! Says how the host has changed.
 
 use super::{ChangeKind, Difference, known_and_different};
-use crate::collector::report::fingerprint::{HostFacts, Volume};
+use crate::collector::report::fingerprint::{HostFacts, VolumeIdentity};
 use crate::collector::report::network::HostNetwork;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ impl HostFacts {
 }
 
 /// Describes how the file system that holds `path` was replaced, if it was.
-fn volume_difference(path: &str, old: &Volume, new: &Volume) -> Option<Difference> {
+fn volume_difference(path: &str, old: &VolumeIdentity, new: &VolumeIdentity) -> Option<Difference> {
     let what = if old.mount_point == new.mount_point {
         known_and_different(old.created.as_ref(), new.created.as_ref())?;
         format!("another file system was mounted at {}", new.mount_point)
@@ -59,16 +59,16 @@ fn address_difference(old: &BTreeSet<IpAddr>, new: &BTreeSet<IpAddr>) -> Option<
         return None;
     }
 
-    let listed = lost.join(" and ");
+    let lost_list = lost.join(" and ");
     let gained = only_in(new, old).join(" and ");
     let what = if gained.is_empty() {
-        format!("the host lost the address {listed}")
+        format!("the host lost the address {lost_list}")
     } else {
-        format!("the host's address changed from {listed} to {gained}")
+        format!("the host's address changed from {lost_list} to {gained}")
     };
     Some(Difference {
         clues: lost,
-        ..Difference::new(ChangeKind::Host, what, format!("Give the host {listed} again."), &[])
+        ..Difference::new(ChangeKind::Host, what, format!("Give the host {lost_list} again."), &[])
     })
 }
 

@@ -57,15 +57,15 @@ struct WorkingSetup {
 #[derive(Debug)]
 pub struct StabilityRecord {
     path: PathBuf,
-    stored: StoredStability,
+    state: StoredStability,
     /// What was last handed out for saving.
-    saved: StoredStability,
+    last_saved_state: StoredStability,
     current: Fingerprint,
     /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
     /// while it is unhealthy.
     healthy_since: Option<Timestamp>,
     /// Where the record of boots is, until it has been read.
-    unread_boots: Option<Paths>,
+    unread_boot_record: Option<Paths>,
 }
 
 impl StabilityRecord {
@@ -81,8 +81,8 @@ impl StabilityRecord {
         // Up to release 0.7.0, each agent kept a marker of its own with the boot ID.
         let marker = path.with_extension("running");
         let boot = boot.to_string();
-        if files::read_text(&marker, 64).is_ok_and(|left_by| left_by != boot) {
-            stored.note_unclean(&boot);
+        if files::read_text(&marker, 64).is_ok_and(|marker_boot| marker_boot != boot) {
+            stored.note_unclean_shutdown(&boot);
             stored.save(&path);
         }
         if let Err(error) = files::remove(&marker) {
@@ -90,30 +90,39 @@ impl StabilityRecord {
         }
 
         let unread_boots = Some(paths.clone());
-        Self { path, saved: stored.clone(), stored, current: Fingerprint::default(), healthy_since: None, unread_boots }
+        Self {
+            path,
+            last_saved_state: stored.clone(),
+            state: stored,
+            current: Fingerprint::default(),
+            healthy_since: None,
+            unread_boot_record: unread_boots,
+        }
     }
 
     /// Notes whether this boot followed an unclean shutdown. The warden may publish its record of boots only after this
     /// agent has started, so each call tries to read it until one succeeds.
     fn check_for_unclean_boot(&mut self) {
-        let Some(record) = self.unread_boots.as_ref().and_then(outages::OutageRecord::read_published) else { return };
-        self.unread_boots = None;
+        let Some(record) = self.unread_boot_record.as_ref().and_then(outages::OutageRecord::read_published) else {
+            return;
+        };
+        self.unread_boot_record = None;
 
         if let Some(boot) = record.present_boot().filter(|boot| boot.is_unclean) {
-            self.stored.note_unclean(&boot.id);
+            self.state.note_unclean_shutdown(&boot.id);
         }
     }
 
     /// What the probes have learnt about this node, as last stored.
     pub(crate) fn experience(&self) -> NodeExperience {
-        self.stored.experience.clone()
+        self.state.experience.clone()
     }
 
     /// Makes a sample's fingerprint the current one. If k3s has restarted or changed, its healthy time starts anew.
-    pub(crate) fn note_fingerprint(&mut self, seen: &Fingerprint) {
+    pub(crate) fn note_fingerprint(&mut self, sampled: &Fingerprint) {
         self.check_for_unclean_boot();
 
-        let current = self.fingerprint_as_started(seen);
+        let current = self.fingerprint_as_started(sampled);
         let previous = std::mem::replace(&mut self.current, current);
         let is_unchanged = previous.run == self.current.run && self.is_unchanged_since(&previous);
         if !is_unchanged {
@@ -121,47 +130,52 @@ impl StabilityRecord {
         }
     }
 
-    /// Records whether k3s works with the current fingerprint, which becomes the stable one after enough healthy time.
-    pub(crate) fn note_health(&mut self, now: Timestamp, healthy: bool) {
-        if !healthy {
+    /// Records whether k3s works with the current fingerprint, and for how long it has. That fingerprint becomes the
+    /// stable one at once if there is none, after [`STABLE_UPTIME`] if nothing differs, and otherwise after
+    /// [`FORGET_CHANGES_AFTER`].
+    pub(crate) fn note_health(&mut self, now: Timestamp, is_healthy: bool) {
+        if !is_healthy {
             self.healthy_since = None;
             return;
         }
         let healthy_for = now.saturating_since(*self.healthy_since.get_or_insert(now));
 
         if let Some((seconds, _)) = UPTIME_STEPS.into_iter().rfind(|(seconds, _)| healthy_for.as_secs() >= *seconds) {
-            let earlier = self.stored.worked.as_ref().filter(|worked| self.is_unchanged_since(&worked.with));
+            let earlier = self.state.worked.as_ref().filter(|worked| self.is_unchanged_since(&worked.with));
             let seconds = seconds.max(earlier.map_or(0, |worked| worked.seconds));
-            self.stored.worked = Some(WorkingSetup { with: self.current.clone(), seconds });
+            self.state.worked = Some(WorkingSetup { with: self.current.clone(), seconds });
         }
 
-        self.stored.unclean &= healthy_for < STABLE_UPTIME;
-        let becomes_stable = match &self.stored.stable {
+        if healthy_for >= STABLE_UPTIME {
+            self.state.unclean = false;
+        }
+
+        let becomes_stable = match &self.state.stable {
             None => true,
             Some(stable) if self.is_unchanged_since(stable) => healthy_for >= STABLE_UPTIME,
             Some(_) => healthy_for >= FORGET_CHANGES_AFTER,
         };
         if becomes_stable {
-            self.stored.stable = Some(self.current.clone());
+            self.state.stable = Some(self.current.clone());
         }
     }
 
-    /// Returns `seen`, but with the files as they were first recorded for this invocation of k3s. A restarted collector
-    /// hashes the files again, and may find edits that k3s has not loaded.
-    fn fingerprint_as_started(&self, seen: &Fingerprint) -> Fingerprint {
-        let worked = self.stored.worked.as_ref().map(|worked| &worked.with);
-        let mut known = [Some(&self.current), worked, self.stored.stable.as_ref()].into_iter().flatten();
-        let Some(earlier) = known.find(|earlier| seen.run.is_some() && earlier.run == seen.run) else {
-            return Fingerprint { host_at_start: seen.host.clone(), ..seen.clone() };
+    /// Returns `sampled`, but with the files as they were first recorded for this invocation of k3s. A restarted
+    /// collector hashes the files again, and may find edits that k3s has not loaded.
+    fn fingerprint_as_started(&self, sampled: &Fingerprint) -> Fingerprint {
+        let worked = self.state.worked.as_ref().map(|worked| &worked.with);
+        let mut known = [Some(&self.current), worked, self.state.stable.as_ref()].into_iter().flatten();
+        let Some(earlier) = known.find(|earlier| sampled.run.is_some() && earlier.run == sampled.run) else {
+            return Fingerprint { host_at_start: sampled.host.clone(), ..sampled.clone() };
         };
 
         // An older release recorded no host.
-        let host_at_start = if earlier.host_at_start.is_unknown() { &seen.host } else { &earlier.host_at_start };
+        let host_at_start = if earlier.host_at_start.is_unknown() { &sampled.host } else { &earlier.host_at_start };
         Fingerprint {
-            version: earlier.version.clone().or_else(|| seen.version.clone()),
-            kernel: seen.kernel.clone(),
-            generation: seen.generation.clone(),
-            host: seen.host.clone(),
+            version: earlier.version.clone().or_else(|| sampled.version.clone()),
+            kernel: sampled.kernel.clone(),
+            generation: sampled.generation.clone(),
+            host: sampled.host.clone(),
             host_at_start: host_at_start.clone(),
             ..earlier.clone()
         }
@@ -172,26 +186,28 @@ impl StabilityRecord {
     }
 
     /// If the record or `experience` has changed, returns a blocking closure that saves it to disk.
-    pub(crate) fn pending_write(&mut self, experience: &NodeExperience) -> Option<impl FnOnce() + Send + use<>> {
-        self.stored.experience.clone_from(experience);
-        if self.saved == self.stored {
+    pub(crate) fn take_pending_write(&mut self, experience: &NodeExperience) -> Option<impl FnOnce() + Send + use<>> {
+        self.state.experience.clone_from(experience);
+        if self.last_saved_state == self.state {
             return None;
         }
 
-        self.saved = self.stored.clone();
-        let stored = self.stored.clone();
+        self.last_saved_state = self.state.clone();
+        let stored = self.state.clone();
         let path = self.path.clone();
         Some(move || stored.save(&path))
     }
 
-    /// The changes that may have caused `finding`.
+    /// The changes that may have caused `finding`. Changes with which k3s has not worked yet come first. If there are
+    /// none, lists those since k3s was last stable, and advises undoing only the ones that the error points at.
     pub(crate) fn changes_for(&self, finding: &Finding) -> Option<ChangeSummary> {
-        let stable = self.stored.stable.as_ref().unwrap_or(&self.current);
-        let worked = self.stored.worked.as_ref();
+        let stable = self.state.stable.as_ref().unwrap_or(&self.current);
+        let worked = self.state.worked.as_ref();
 
-        if let Some(untried) = ChangeSummary::summarise(&self.untried_changes(), &finding.row, |_| true) {
-            let has_older = worked.is_some_and(|worked| !differences(stable, &worked.with, false).is_empty());
-            return Some(untried.prefixed_with_since(if has_older {
+        if let Some(untried) = ChangeSummary::summarise(&self.changes_since_last_working(), &finding.row, |_| true) {
+            let has_worked_since_stable =
+                worked.is_some_and(|worked| !differences(stable, &worked.with, false).is_empty());
+            return Some(untried.prefixed_with_since(if has_worked_since_stable {
                 "k3s last worked"
             } else {
                 "k3s was last stable"
@@ -199,19 +215,19 @@ impl StabilityRecord {
         }
 
         let worked_seconds = worked?.seconds;
-        let (_, time) = UPTIME_STEPS.into_iter().rfind(|(seconds, _)| worked_seconds >= *seconds)?;
-        let tried = differences(stable, &self.current, self.stored.unclean);
+        let (_, uptime_text) = UPTIME_STEPS.into_iter().rfind(|(seconds, _)| worked_seconds >= *seconds)?;
+        let tried = differences(stable, &self.current, self.state.unclean);
         let error = format!("{} {}", finding.row, finding.detail);
-        let changes = ChangeSummary::summarise(&tried, &finding.row, |change| change.is_named_in(&error))?;
+        let changes = ChangeSummary::summarise(&tried, &finding.row, |change| change.is_implicated_by(&error))?;
         Some(ChangeSummary {
-            what: format!("Before this fault, {} k3s then worked for over {time}.", changes.what),
+            what: format!("Before this fault, {} k3s then worked for over {uptime_text}.", changes.what),
             ..changes
         })
     }
 
     /// Whether k3s's data is on another file system than it last worked with.
-    pub(crate) fn has_untried_volume(&self) -> bool {
-        self.untried_changes().iter().any(|change| change.kind == ChangeKind::Volume)
+    pub(crate) fn has_data_volume_changed(&self) -> bool {
+        self.changes_since_last_working().iter().any(|change| change.kind == ChangeKind::Volume)
     }
 
     /// The addresses that the host has lost since k3s started.
@@ -221,13 +237,13 @@ impl StabilityRecord {
     }
 
     /// The changes since k3s last worked.
-    fn untried_changes(&self) -> Vec<Difference> {
-        let worked = self.stored.worked.as_ref();
+    fn changes_since_last_working(&self) -> Vec<Difference> {
+        let worked = self.state.worked.as_ref();
         let last_good = match worked {
             Some(worked) => &worked.with,
-            None => self.stored.stable.as_ref().unwrap_or(&self.current),
+            None => self.state.stable.as_ref().unwrap_or(&self.current),
         };
-        let is_unclean = self.stored.unclean && worked.is_none_or(|worked| worked.seconds == 0);
+        let is_unclean = self.state.unclean && worked.is_none_or(|worked| worked.seconds == 0);
 
         differences(last_good, &self.current, is_unclean)
     }
@@ -235,7 +251,7 @@ impl StabilityRecord {
 
 impl StoredStability {
     fn file(path: &Path) -> StoredFile<Self> {
-        StoredFile::new(path).max_bytes(MAX_RECORD_BYTES)
+        StoredFile::new(path).with_max_bytes(MAX_RECORD_BYTES)
     }
 
     fn save(&self, path: &Path) {
@@ -245,7 +261,7 @@ impl StoredStability {
     }
 
     /// Notes that `boot` followed an unclean shutdown, unless that has been noted already.
-    fn note_unclean(&mut self, boot: &str) {
+    fn note_unclean_shutdown(&mut self, boot: &str) {
         if self.unclean_boot.as_deref() == Some(boot) {
             return;
         }

@@ -2,7 +2,7 @@
 
 use super::record::StabilityRecord;
 use super::*;
-use crate::collector::report::fingerprint::Volume;
+use crate::collector::report::fingerprint::VolumeIdentity;
 use crate::collector::report::network::HostNetwork;
 use crate::decision::classify::Finding;
 use crate::diagnose::input;
@@ -108,7 +108,7 @@ impl Node {
         let root = self.root.path();
         let run = Some(self.run.to_string());
         let mut fingerprint = Fingerprint::read_for_unit(root, "k3s.service", Path::new(DATA), run);
-        fingerprint.read_host(root, Path::new(DATA));
+        fingerprint.refresh_host_facts(root, Path::new(DATA));
         fingerprint.host.network = Some(network("192.0.2.1", Some("on eth0")));
         fingerprint.host.volumes.insert(DATA.into(), volume("/var/lib/rancher", 1));
         (self.host)(&mut fingerprint.host);
@@ -123,7 +123,7 @@ impl Node {
             self.now = self.now + Duration::from_secs(60);
             record.note_fingerprint(&fingerprint);
             record.note_health(self.now, healthy);
-            if let Some(save) = record.pending_write(&record.experience()) {
+            if let Some(save) = record.take_pending_write(&record.experience()) {
                 save();
             }
         }
@@ -140,8 +140,8 @@ fn network(address: &str, default_route: Option<&str>) -> HostNetwork {
     HostNetwork { addresses: [address.parse().unwrap()].into(), default_route: default_route.map(str::to_owned) }
 }
 
-fn volume(mount_point: &str, created: u64) -> Volume {
-    Volume { mount_point: mount_point.into(), created: Some(created) }
+fn volume(mount_point: &str, created: u64) -> VolumeIdentity {
+    VolumeIdentity { mount_point: mount_point.into(), created: Some(created) }
 }
 
 /// The finding for a k3s that keeps exiting with `line`.
@@ -324,7 +324,7 @@ fn on_the_wrong_disk_no_advice_treats_the_data() {
 
         let mut finding = crash_loop(error);
         let record = node.record.as_ref().unwrap();
-        assert!(record.has_untried_volume());
+        assert!(record.has_data_volume_changed());
         crate::decision::datastore::warn_of_wrong_volume(&mut finding);
 
         let changes = record.changes_for(&finding).unwrap();
@@ -494,7 +494,7 @@ fn assert_record_is_kept(released: &str) {
 
     // A record is written only after a change.
     for experience in [Default::default(), experience] {
-        record.pending_write(&experience).unwrap()();
+        record.take_pending_write(&experience).unwrap()();
     }
     let written: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     testkit::whole::assert_whole(&written, released);

@@ -32,7 +32,7 @@ fn finding(monitor: &CredentialMonitor, sample: &Sample, word: UnitWord) -> Find
     let state = unit(word);
     let seen = ObservedUnit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
     let finding = SampleClassifier::new(&monitor.config).classify(sample.at, sample, seen, &SampleHistory::default());
-    readiness::unverified_finding(&finding, sample, &state).filter(|_| monitor.is_failing()).unwrap_or(finding)
+    readiness::readiness_unknown_finding(&finding, sample, &state).filter(|_| monitor.is_failing()).unwrap_or(finding)
 }
 
 #[test]

@@ -36,14 +36,14 @@ impl Server {
         own: Result<ClusterIdentity, Probe>,
         other: Result<ClusterIdentity, Probe>,
     ) -> CheckedWarnings {
-        let round = PeerRound { own, others: vec![(PEER.parse().unwrap(), other)] };
+        let round = PeerRound { own_cluster: own, others: vec![(PEER.parse().unwrap(), other)] };
         for _ in 0..count {
             let sample = Sample { at: Timestamp::ZERO + Duration::from_mins(self.minute), ..well() };
             self.membership.record_round(&sample, &round, &mut self.known);
             self.peers.note_round(sample.at, &round, &self.known);
             self.minute += 1;
         }
-        self.peers.checked.clone().unwrap()
+        self.peers.latest_warnings.clone().unwrap()
     }
 }
 

@@ -102,9 +102,15 @@ async fn list_pods(namespace: &NamespaceCache, target: &ApiTarget) -> Result<Str
 }
 
 /// Lists a namespace's pods on this node and its unscheduled pods once, and describes those that fail.
-pub(crate) async fn describe_failing(target: &ApiTarget, name: &str) -> Result<Vec<PodDescription>, PodReadError> {
+pub(crate) async fn describe_failing_pods(
+    target: &ApiTarget,
+    namespace_name: &str,
+) -> Result<Vec<PodDescription>, PodReadError> {
     let mut pods = Vec::new();
-    for namespace in [NamespaceCache::new(name.to_owned()), NamespaceCache::for_unscheduled_pods(name.to_owned())] {
+    for namespace in [
+        NamespaceCache::new(namespace_name.to_owned()),
+        NamespaceCache::for_unscheduled_pods(namespace_name.to_owned()),
+    ] {
         let response = request_pods(target, &namespace, "resourceVersion=0").await?.ok_or_else(invalid_response)?;
         let on_pod = |json: &[u8]| {
             pods.extend(parse_json::<PodObject>(json)?.describe(current_times()));
@@ -130,8 +136,8 @@ pub(super) async fn list_events<T: DeserializeOwned>(
             .await
     };
 
-    let late = PodReadError::Response(format!("the response took over {} s", EVENTS_TIMEOUT.as_secs()));
-    timeout(EVENTS_TIMEOUT, listing).await.unwrap_or(Err(late))
+    let timed_out = PodReadError::Response(format!("the response took over {} s", EVENTS_TIMEOUT.as_secs()));
+    timeout(EVENTS_TIMEOUT, listing).await.unwrap_or(Err(timed_out))
 }
 
 /// Whether the credential may list the Events of `namespace`. `None` if the API server does not say.
@@ -163,7 +169,7 @@ async fn watch_pods(
     let mut resumable = true;
     let on_event = |json: &[u8]| {
         match apply_watch_event(namespace, json, current_times())? {
-            Some(reached) => *version = reached,
+            Some(reached_version) => *version = reached_version,
             None => resumable = false,
         }
         Ok(())
@@ -175,7 +181,7 @@ async fn watch_pods(
 /// Applies one watch event and returns its resource version, or `None` if the event says that the version has expired.
 pub(super) fn apply_watch_event(
     namespace: &NamespaceCache,
-    json: &[u8],
+    event_json: &[u8],
     times: ClockTimes,
 ) -> Result<Option<String>, PodReadError> {
     #[derive(Deserialize)]
@@ -189,8 +195,8 @@ pub(super) fn apply_watch_event(
     }
 
     // An `ERROR` event holds a Status object, which does not parse as a pod.
-    let Ok(Event { r#type, object }) = parse_json::<Event<PodObject>>(json) else {
-        return match parse_json::<Event<ErrorStatus>>(json)?.object.code {
+    let Ok(Event { r#type, object }) = parse_json::<Event<PodObject>>(event_json) else {
+        return match parse_json::<Event<ErrorStatus>>(event_json)?.object.code {
             410 => Ok(None),
             code => Err(status_error(code)),
         };
@@ -211,18 +217,18 @@ struct StreamedResponse {
 }
 
 impl StreamedResponse {
-    /// Reads the body for at most `limit`, and calls `found` with each JSON object that `splitter` extracts.
+    /// Reads the body for at most `time_limit`, and calls `on_object` with each JSON object that `splitter` extracts.
     async fn for_each_object(
         mut self,
-        limit: Duration,
+        time_limit: Duration,
         splitter: &mut JsonSplitter,
-        mut found: impl FnMut(&[u8]) -> Result<(), PodReadError>,
+        mut on_object: impl FnMut(&[u8]) -> Result<(), PodReadError>,
     ) -> Result<(), PodReadError> {
-        let end = clock::deadline(limit);
-        let late = |_| PodReadError::Response(format!("the response took over {} s", limit.as_secs()));
-        while let Some(frame) = timeout_at(end, self.body.frame()).await.map_err(late)? {
+        let deadline = clock::deadline(time_limit);
+        let timed_out = |_| PodReadError::Response(format!("the response took over {} s", time_limit.as_secs()));
+        while let Some(frame) = timeout_at(deadline, self.body.frame()).await.map_err(timed_out)? {
             let frame = frame.map_err(|_| PodReadError::Response("the response was cut off".to_owned()))?;
-            splitter.feed(&frame.into_data().unwrap_or_default(), &mut found)?;
+            splitter.feed(&frame.into_data().unwrap_or_default(), &mut on_object)?;
             // Yield between frames, so that the single-threaded agent can answer challenges while a long list arrives.
             tokio::task::yield_now().await;
         }
@@ -230,14 +236,14 @@ impl StreamedResponse {
     }
 }
 
-/// Requests the pods in `namespace` that are on this node, or on no node if `is_unscheduled` is set. `None` means HTTP
-/// 410: the resource version in `query` has expired.
+/// Requests the pods in `namespace` that are on this node, or on no node if it tracks the unscheduled ones. `None`
+/// means HTTP 410: the resource version in `query` has expired.
 async fn request_pods(
     target: &ApiTarget,
     namespace: &NamespaceCache,
     query: &str,
 ) -> Result<Option<StreamedResponse>, PodReadError> {
-    let node = if namespace.is_unscheduled { Some("") } else { target.node.as_deref() };
+    let node = if namespace.tracks_unscheduled_pods { Some("") } else { target.node.as_deref() };
     let scope = api_path_prefix(&namespace.name);
     let path =
         node.map(|node| format!("{scope}/pods?fieldSelector=spec.nodeName%3D{node},status.phase!%3DSucceeded&{query}"));
@@ -257,7 +263,7 @@ async fn send_request(
     path: Result<String, PodReadError>,
 ) -> Result<Option<StreamedResponse>, PodReadError> {
     let identity = target.identity.clone().map_err(PodReadError::Credential)?;
-    let asking = async {
+    let exchange = async {
         let mut connection = connect(&identity, target.address).await?;
         let request = endpoint::build_request(target.address, Some(&identity), &path?);
         let request = request.map_err(|error| PodReadError::Response(error.to_string()))?;
@@ -265,19 +271,20 @@ async fn send_request(
             connection.send(request).await.map_err(|error| connection_error(identity.certificate_rejection(&error)))?;
         match response.status().as_u16() {
             200 => Ok(Some(StreamedResponse { _connection: connection, body: response.into_body() })),
+            // An API server refuses every request until it has loaded its RBAC rules.
             403 if !target.is_ready => Err(PodReadError::NotReady),
             410 => Ok(None),
             code => Err(status_error(code)),
         }
     };
-    timeout(ANSWER_TIMEOUT, asking).await.unwrap_or(Err(PodReadError::Unreachable))
+    timeout(ANSWER_TIMEOUT, exchange).await.unwrap_or(Err(PodReadError::Unreachable))
 }
 
 async fn connect(identity: &TlsIdentity, address: SocketAddr) -> Result<HttpConnection, PodReadError> {
     let tcp = TcpStream::connect(address).await.map_err(|_| PodReadError::Unreachable)?;
     let (tls, _) = identity.connect(tcp, address).await.map_err(|refusal| match refusal {
-        TlsRefusal::Rejected(reason) => connection_error(Some(reason)),
-        TlsRefusal::Stranger(_) => PodReadError::Unreachable,
+        TlsRefusal::CredentialRejected(reason) => connection_error(Some(reason)),
+        TlsRefusal::UnverifiedServer(_) => PodReadError::Unreachable,
     })?;
     HttpConnection::open(tls, MAX_HEAD).await.map_err(|_| PodReadError::Unreachable)
 }

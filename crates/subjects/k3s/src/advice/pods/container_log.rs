@@ -14,7 +14,7 @@ use zeta_bft_untrusted::MAX_LINE;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
 /// The kubelet's default `podLogsDir`.
-pub const DIRECTORY: &str = "/var/log/pods";
+pub const POD_LOGS_DIRECTORY: &str = "/var/log/pods";
 /// How much of a log's end is read, in bytes.
 const TAIL_BYTES: u64 = 32 * 1024;
 /// How many of the last lines are searched, not counting stack frames.
@@ -23,14 +23,14 @@ const SEARCHED_LINES: usize = 40;
 /// Quotes the last error in the log of `run`, as one line with secrets masked. Returns `None` unless the operator has
 /// allowed that for the container's namespace.
 pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) -> Option<String> {
-    if !settings.quotes_logs || !settings.watches(&run.container.namespace) {
+    if !settings.quotes_logs || !settings.watches_namespace(&run.container.namespace) {
         return None;
     }
 
     // The kubelet deletes a run's log once the next run has ended.
     let mut numbers = run.number..=run.number.saturating_add(1);
     let file = numbers.find_map(|number| open_run_log(directory, &run.container, number))?;
-    let (log, _) = tail::read_last_bytes(&file, TAIL_BYTES).ok()?;
+    let log = tail::read_last_bytes(&file, TAIL_BYTES).ok()?.bytes;
     quote_errors(&log, run.has_failed)
 }
 
@@ -40,21 +40,21 @@ fn open_run_log(directory: &Path, Container { namespace, pod, uid, name }: &Cont
         return None;
     }
 
-    let reading = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    let read_flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
     // The operator may have linked the directory itself to another disk.
-    let mut parent = openat(CWD, directory, reading | OFlags::DIRECTORY, Mode::empty()).ok()?;
+    let mut parent = openat(CWD, directory, read_flags | OFlags::DIRECTORY, Mode::empty()).ok()?;
     for part in [&format!("{namespace}_{pod}_{uid}"), name] {
-        parent = openat(&parent, part, reading | OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?;
+        parent = openat(&parent, part, read_flags | OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?;
     }
 
     // Check the type before opening, because merely opening a device can have an effect.
-    let log = format!("{number}.log");
-    let found = statat(&parent, &log, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-    if FileType::from_raw_mode(found.st_mode) != FileType::RegularFile {
+    let file_name = format!("{number}.log");
+    let stat = statat(&parent, &file_name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+    if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
         return None;
     }
 
-    let file = File::from(openat(&parent, &log, reading | OFlags::NOFOLLOW, Mode::empty()).ok()?);
+    let file = File::from(openat(&parent, &file_name, read_flags | OFlags::NOFOLLOW, Mode::empty()).ok()?);
     let opened = file.metadata().ok()?;
     if opened.is_file() && opened.nlink() == 1 { Some(file) } else { None }
 }
@@ -62,30 +62,30 @@ fn open_run_log(directory: &Path, Container { namespace, pod, uid, name }: &Cont
 /// Quotes the errors at the end of a container's log. If the run has failed, its last line is quoted in any case.
 pub fn quote_errors(log: &[u8], has_failed: bool) -> Option<String> {
     let lines = quote::message_lines(&decode_cri_log(&String::from_utf8_lossy(log)));
-    let last = lines[lines.len().saturating_sub(SEARCHED_LINES)..].join("\n");
-    quote::error_excerpt(&last, if has_failed { AlwaysQuote::LastLine } else { AlwaysQuote::Nothing }, MAX_LINE)
+    let last_lines = lines[lines.len().saturating_sub(SEARCHED_LINES)..].join("\n");
+    quote::error_excerpt(&last_lines, if has_failed { AlwaysQuote::LastLine } else { AlwaysQuote::Nothing }, MAX_LINE)
 }
 
 /// Extracts what the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line
 /// continues.
 fn decode_cri_log(log: &str) -> String {
-    let mut whole = String::new();
-    let mut stdout = String::new();
-    let mut stderr = String::new();
+    let mut complete_lines = String::new();
+    let mut partial_stdout = String::new();
+    let mut partial_stderr = String::new();
 
     for record in log.lines() {
         let (line, tag, text) = match *record.splitn(4, ' ').collect::<Vec<_>>() {
-            [_, "stdout", tag, text] => (&mut stdout, tag, text),
-            [_, "stderr", tag, text] => (&mut stderr, tag, text),
+            [_, "stdout", tag, text] => (&mut partial_stdout, tag, text),
+            [_, "stderr", tag, text] => (&mut partial_stderr, tag, text),
             _ => continue,
         };
         line.push_str(text);
         if !tag.starts_with('P') {
-            whole.push_str(&std::mem::take(line));
-            whole.push('\n');
+            complete_lines.push_str(&std::mem::take(line));
+            complete_lines.push('\n');
         }
     }
-    format!("{whole}{stdout}\n{stderr}")
+    format!("{complete_lines}{partial_stdout}\n{partial_stderr}")
 }
 
 #[cfg(test)]

@@ -64,13 +64,13 @@ struct InvolvedObject {
 impl KubernetesEvent {
     /// The time of the first occurrence. A controller may reuse the timestamp of an Event that has long expired, so a
     /// later creation time of the Event object takes precedence.
-    fn first_at(&self) -> u64 {
-        self.first_timestamp.0.max(self.metadata.creation_timestamp.0).min(self.last_at())
+    fn first_occurred_at(&self) -> u64 {
+        self.first_timestamp.0.max(self.metadata.creation_timestamp.0).min(self.last_occurred_at())
     }
 
     /// The time of the last occurrence. An Event that was written through `events.k8s.io` has only a creation time
     /// here.
-    fn last_at(&self) -> u64 {
+    fn last_occurred_at(&self) -> u64 {
         if self.last_timestamp.0 == 0 { self.metadata.creation_timestamp.0 } else { self.last_timestamp.0 }
     }
 
@@ -85,9 +85,9 @@ impl KubernetesEvent {
 struct ControllerWatch {
     namespace: String,
     creation: CreationWatch,
-    due: Timestamp,
+    next_poll_at: Timestamp,
     /// Whether the API server has answered, even with a refusal.
-    has_answer: bool,
+    has_api_answered: bool,
 }
 
 /// Lists Events when they are due, and keeps what they add to the report of failing pods.
@@ -96,8 +96,8 @@ pub(super) struct EventWatch {
     controllers: Vec<ControllerWatch>,
     explanations: Explanations,
     /// The failing workloads at the last request for their pods' Events, and when the next one is due.
-    explained: BTreeSet<Workload>,
-    explain_at: Timestamp,
+    explained_workloads: BTreeSet<Workload>,
+    next_explanation_at: Timestamp,
 }
 
 impl EventWatch {
@@ -106,28 +106,30 @@ impl EventWatch {
         let watch = |namespace| ControllerWatch {
             namespace,
             creation: CreationWatch::default(),
-            due: Timestamp::ZERO,
-            has_answer: false,
+            next_poll_at: Timestamp::ZERO,
+            has_api_answered: false,
         };
         Self {
             controllers: namespaces.map(watch).collect(),
             explanations: Explanations::default(),
-            explained: BTreeSet::new(),
-            explain_at: Timestamp::ZERO,
+            explained_workloads: BTreeSet::new(),
+            next_explanation_at: Timestamp::ZERO,
         }
     }
 
-    /// Makes the requests that are due. Call it before building the warnings, so that the first page has the cause.
+    /// Lists the Events that are due: those of controllers by their own schedule, and those of failing pods when
+    /// another workload fails or [`FAILING_INTERVAL`] has passed. Call it before building the warnings, so that the
+    /// first page has the cause.
     pub(super) async fn refresh(&mut self, target: &ApiTarget, report: &PodReport) {
-        let due = self.controllers.iter_mut().filter(|watch| watch.due <= clock::now());
-        join_all(due.map(|watch| watch.refresh(target))).await;
+        let due_watches = self.controllers.iter_mut().filter(|watch| watch.next_poll_at <= clock::now());
+        join_all(due_watches.map(|watch| watch.refresh(target))).await;
 
         let failing: BTreeSet<_> =
             explanation::explainable_pods(report).map(|(workload, _)| workload.clone()).collect();
         if failing.is_empty() {
             self.explanations = Explanations::default();
-        } else if !failing.is_subset(&self.explained) || self.explain_at <= clock::now() {
-            self.explain_at = clock::now() + FAILING_INTERVAL;
+        } else if !failing.is_subset(&self.explained_workloads) || self.next_explanation_at <= clock::now() {
+            self.next_explanation_at = clock::now() + FAILING_INTERVAL;
             self.explanations.retain_failing_pods(report);
             for namespace in failing.iter().map(|workload| &workload.namespace).collect::<BTreeSet<_>>() {
                 let on_event = |event| self.explanations.keep_if_newest(&event, report);
@@ -135,15 +137,15 @@ impl EventWatch {
                 let _ = list_events(target, namespace, "type%3DWarning,involvedObject.kind%3DPod", on_event).await;
             }
         }
-        self.explained = failing;
+        self.explained_workloads = failing;
     }
 
     /// Adds the controllers that cannot create pods, and the Events that explain the pods of `report`.
-    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
+    pub(super) fn add_to_report(&self, report: &mut PodReport, now: u64) {
         self.explanations.annotate_pods(report);
         for watch in &self.controllers {
-            watch.creation.add_to(report, now);
-            report.is_complete &= watch.has_answer;
+            watch.creation.add_to_report(report, now);
+            report.is_complete &= watch.has_api_answered;
         }
     }
 }
@@ -161,16 +163,16 @@ impl ControllerWatch {
             Err(_) => self.creation.note_unreadable(),
         }
 
-        let is_silent = matches!(result, Err(PodReadError::Unreachable | PodReadError::NotReady));
-        self.has_answer |= !is_silent;
-        let interval = if !self.has_answer {
+        let is_api_down = matches!(result, Err(PodReadError::Unreachable | PodReadError::NotReady));
+        self.has_api_answered |= !is_api_down;
+        let interval = if !self.has_api_answered {
             FIRST_INTERVAL
-        } else if is_silent || self.creation.has_failures() {
+        } else if is_api_down || self.creation.has_failures() {
             FAILING_INTERVAL
         } else {
             QUIET_INTERVAL
         };
-        self.due = clock::now() + interval;
+        self.next_poll_at = clock::now() + interval;
     }
 
     /// Lists the failures to create a pod and, if there are any, the Events that may have ended them.

@@ -32,7 +32,7 @@ impl PodsByUid {
 pub(super) struct NamespaceCache {
     pub(super) name: String,
     /// True if this tracks the namespace's unscheduled pods, false if it tracks those on this node.
-    pub(super) is_unscheduled: bool,
+    pub(super) tracks_unscheduled_pods: bool,
     state: Mutex<NamespaceState>,
 }
 
@@ -41,11 +41,11 @@ struct NamespaceState {
     pods: PodsByUid,
     /// Recently evicted pods that have been deleted. They are kept for reporting, because DaemonSets and StatefulSets
     /// delete evicted pods at once.
-    deleted: Vec<PodSummary>,
+    deleted_evicted_pods: Vec<PodSummary>,
     is_watched: bool,
     /// The Unix time at which `pods` was last up to date. While the watch is down, pods are evaluated at this time
     /// instead of now.
-    current_at: u64,
+    up_to_date_at: u64,
     /// The last error, and when errors of its kind began.
     error: Option<(PodReadError, Timestamp)>,
 }
@@ -53,19 +53,19 @@ struct NamespaceState {
 impl NamespaceState {
     /// Keeps the recently evicted pods among the deleted pods `gone`, and forgets older evictions.
     fn remember_evicted(&mut self, gone: impl IntoIterator<Item = PodSummary>, now: u64) {
-        self.deleted.extend(gone);
-        self.deleted.retain(|pod| pod.is_evicted(now));
-        self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED));
+        self.deleted_evicted_pods.extend(gone);
+        self.deleted_evicted_pods.retain(|pod| pod.is_evicted(now));
+        self.deleted_evicted_pods.drain(..self.deleted_evicted_pods.len().saturating_sub(MAX_DELETED));
     }
 }
 
 impl NamespaceCache {
     pub(super) fn new(name: String) -> Self {
-        Self { name, is_unscheduled: false, state: Mutex::default() }
+        Self { name, tracks_unscheduled_pods: false, state: Mutex::default() }
     }
 
     pub(super) fn for_unscheduled_pods(name: String) -> Self {
-        Self { is_unscheduled: true, ..Self::new(name) }
+        Self { tracks_unscheduled_pods: true, ..Self::new(name) }
     }
 
     pub(super) fn is_watched(&self) -> bool {
@@ -93,7 +93,7 @@ impl NamespaceCache {
         let mut gone = std::mem::replace(&mut state.pods, list).0;
         gone.retain(|uid, _| !state.pods.0.contains_key(uid));
         state.remember_evicted(gone.into_values(), now);
-        state.current_at = now;
+        state.up_to_date_at = now;
     }
 
     pub(super) fn update_pod(&self, object: &PodObject, times: ClockTimes) -> Result<(), PodReadError> {
@@ -102,6 +102,7 @@ impl NamespaceCache {
         pods.insert(object, pod)
     }
 
+    /// Forgets a deleted pod, unless it was recently evicted.
     pub(super) fn remove_pod(&self, object: &PodObject, times: ClockTimes) {
         let mut state = self.lock_state();
         state.pods.0.remove(&object.metadata.uid);
@@ -118,7 +119,7 @@ impl NamespaceCache {
     pub(super) fn set_unreadable(&self, error: PodReadError, now: u64) {
         let mut state = self.lock_state();
         if std::mem::take(&mut state.is_watched) {
-            state.current_at = now;
+            state.up_to_date_at = now;
         }
 
         let since = match &state.error {
@@ -129,21 +130,21 @@ impl NamespaceCache {
     }
 
     /// Adds this namespace's failing pods, its number of watched pods and any read error to `report`.
-    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
+    pub(super) fn add_to_report(&self, report: &mut PodReport, now: u64) {
         let state = self.lock_state();
-        let now = if state.is_watched { now } else { state.current_at };
-        for pod in state.pods.0.values().chain(&state.deleted) {
-            report.may_fail |= pod.has_upcoming_fault(now);
-            if let Some(found) = pod.fault_at(now) {
-                report.add_failing_pod(&pod.workload, found.clone());
+        let now = if state.is_watched { now } else { state.up_to_date_at };
+        for pod in state.pods.0.values().chain(&state.deleted_evicted_pods) {
+            report.has_upcoming_fault |= pod.has_upcoming_fault(now);
+            if let Some(failing_pod) = pod.fault_at(now) {
+                report.add_failing_pod(&pod.workload, failing_pod.clone());
             }
         }
-        if state.is_watched && !self.is_unscheduled {
-            report.watched += state.pods.0.len();
+        if state.is_watched && !self.tracks_unscheduled_pods {
+            report.watched_pod_count += state.pods.0.len();
         }
 
-        let is_listed = report.unreadable.iter().any(|other| other.namespace == self.name);
-        if !is_listed && let Some((error, since)) = state.error.clone() {
+        let is_error_reported = report.unreadable.iter().any(|other| other.namespace == self.name);
+        if !is_error_reported && let Some((error, since)) = state.error.clone() {
             let lasted = clock::now().saturating_since(since);
             report.unreadable.push(UnreadableNamespace { namespace: self.name.clone(), error, lasted });
         }

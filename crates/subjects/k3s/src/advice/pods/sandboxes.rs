@@ -17,21 +17,21 @@ const LOG_WAIT: Duration = Duration::from_mins(1);
 pub(crate) enum SandboxHealth {
     /// The log has not been read, or k3s has not run for long enough.
     Unknown,
-    Quiet,
+    NoFailures,
     Failing(SandboxFailures),
 }
 
 impl SandboxHealth {
-    /// Judges the sandbox failures in `log`. `age` is how long k3s has run.
-    pub(crate) fn from_log(log: &RunLog, age: Option<Duration>) -> Self {
+    /// Judges the sandbox failures in `log`. `k3s_uptime` is how long k3s has run.
+    pub(crate) fn from_log(log: &RunLog, k3s_uptime: Option<Duration>) -> Self {
         match &log.sandboxes {
             Some(failures) => Self::Failing(failures.clone()),
-            None if age >= Some(QUIET_PERIOD) => Self::Quiet,
+            None if k3s_uptime >= Some(QUIET_PERIOD) => Self::NoFailures,
             None => Self::Unknown,
         }
     }
 
-    /// The failures, if they are worth a page.
+    /// The failures, if they are worth a page: enough of them, over a long enough time, and not only just after boot.
     pub(super) fn lasting_failures(&self) -> Option<&SandboxFailures> {
         let Self::Failing(failures) = self else { return None };
         let span = failures.last.saturating_sub(failures.first);
@@ -41,12 +41,15 @@ impl SandboxHealth {
 
     /// Whether a failed sandbox may be why `pod` is pending, so that it needs no page of its own. `agent_age` is how
     /// long this agent has run.
-    pub(super) fn may_explain(&self, namespace: &str, pod: &FailingPod, agent_age: Duration) -> bool {
+    pub(super) fn may_explain_pending_pod(&self, namespace: &str, pod: &FailingPod, agent_age: Duration) -> bool {
+        if pod.fault != PodFault::Pending {
+            return false;
+        }
+
         match self {
-            _ if pod.fault != PodFault::Pending => false,
             Self::Failing(failures) => failures.pods.contains_key(&format!("{namespace}/{}", pod.name)),
             Self::Unknown => agent_age < LOG_WAIT,
-            Self::Quiet => false,
+            Self::NoFailures => false,
         }
     }
 }

@@ -19,10 +19,10 @@ use zeta_bft_published::warnings::{self, ContainerRun};
 use zeta_bft_untrusted as untrusted;
 
 /// A container that runs this long is not in a crash loop. The kubelet resets its back-off after the same time.
-const STABLE_RUN: u64 = 10 * 60;
+const STABLE_RUN_SECONDS: u64 = 10 * 60;
 /// How many consecutive restarts count as a crash loop. Five take about three minutes, which tolerates a container that
 /// crashes at boot until its dependency is up.
-const LOOP_RESTARTS: u32 = 5;
+const CRASH_LOOP_RESTARTS: u32 = 5;
 const PULL_GRACE: u64 = 5 * 60;
 pub(super) const PENDING_GRACE: u64 = 15 * 60;
 /// The workloads whose pods are meant to be ready. A Job's pod need not be.
@@ -31,7 +31,7 @@ const SERVING_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "StatefulSet"];
 const KILLED_STATUSES: [i32; 2] = [137, 143];
 /// How long an eviction is reported, in seconds. The evicted Pod object's lifetime is no guide: it may stay for months,
 /// or be deleted at once.
-pub(super) const EVICTION_SHOWN: u64 = 30 * 60;
+pub(super) const EVICTION_REPORT_SECONDS: u64 = 30 * 60;
 /// Maximum number of containers that are examined per pod.
 const MAX_CONTAINERS: usize = 64;
 /// The waiting reasons that indicate an image pull failure, from the kubelet's `pkg/kubelet/images/types.go`.
@@ -45,10 +45,10 @@ const PULL_ERRORS: [&str; 7] = [
     "SignatureValidationFailed",
 ];
 
+/// The present time and the node's boot time, in Unix seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClockTimes {
     pub(super) now: u64,
-    /// When the node booted.
     pub(super) boot: u64,
 }
 
@@ -197,21 +197,23 @@ pub(super) struct PodSummary {
 struct RestartCounts {
     container: String,
     total: u32,
-    /// Restarts since the container last ran for [`STABLE_RUN`].
+    /// Restarts since the container last ran for [`STABLE_RUN_SECONDS`].
     in_a_row: u32,
 }
 
 impl PodSummary {
-    /// Summarises a pod's API object. `before` is the previous state of the same pod, if it is known.
-    pub(super) fn new(object: &PodObject, before: Option<&Self>, times: ClockTimes) -> Self {
-        let restarts: Vec<_> =
-            object.containers().map(|(container, _)| container.count_restarts(before, times)).collect();
+    /// Summarises a pod's API object. `previous` is the previous state of the same pod, if it is known.
+    pub(super) fn new(object: &PodObject, previous: Option<&Self>, times: ClockTimes) -> Self {
+        let restarts: Vec<_> = object
+            .containers_with_init_flag()
+            .map(|(container, _)| container.count_restarts(previous, times))
+            .collect();
         let workload = object.metadata.workload();
         let stuck = object.stuck_fault(times);
         let must_serve = stuck.is_none() && SERVING_KINDS.iter().any(|kind| workload.has_kind(kind));
-        let unready_before = before.and_then(|pod| pod.unready);
-        let unready = if must_serve { UnreadyPeriod::from_status(object, unready_before, times) } else { None };
-        let not_ready = unready.and_then(|unready| unready.fault(object));
+        let previous_unready = previous.and_then(|pod| pod.unready);
+        let unready = if must_serve { UnreadyPeriod::from_status(object, previous_unready, times) } else { None };
+        let not_ready = unready.and_then(|unready| unready.not_ready_fault(object));
 
         let faults = match object.status.phase.as_str() {
             "Failed" if object.status.reason == "Evicted" => vec![object.eviction_fault()],
@@ -239,7 +241,7 @@ impl PodSummary {
 
 impl PodObject {
     /// Each container, and whether it is an init container.
-    fn containers(&self) -> impl Iterator<Item = (&ContainerStatus, bool)> {
+    fn containers_with_init_flag(&self) -> impl Iterator<Item = (&ContainerStatus, bool)> {
         let init = self.status.init_container_statuses.iter().map(|container| (container, true));
         init.chain(self.status.container_statuses.iter().map(|container| (container, false))).take(MAX_CONTAINERS)
     }
@@ -263,7 +265,8 @@ impl PodObject {
         }
     }
 
-    /// The run of `container` whose log may explain `fault`.
+    /// The run of `container` whose log may explain `fault`. That is the last run that exited for a crash loop, and the
+    /// current run for a container that is not ready.
     fn run_to_quote(&self, fault: PodFault, container: &ContainerStatus) -> Option<ContainerRun> {
         let (number, has_failed) = match fault {
             PodFault::CrashLoop => {
@@ -300,17 +303,19 @@ impl PodObject {
         let changed =
             self.condition_changed_at("DisruptionTarget").or_else(|| self.condition_changed_at("Ready")).unwrap_or(0);
         let at = changed.max(self.status.start_time.0).max(self.metadata.creation_timestamp.0);
-        (0..at + EVICTION_SHOWN, self.to_failing_pod(PodFault::Evicted, None, "evicted", &self.status.message))
+        (0..at + EVICTION_REPORT_SECONDS, self.to_failing_pod(PodFault::Evicted, None, "evicted", &self.status.message))
     }
 
     /// Detects a crash loop by counting restarts. `CrashLoopBackOff` is not a reliable sign: it appears after a single
-    /// crash, and a looping container is often `running` or `terminated` instead.
+    /// crash, and a looping container is often `running` or `terminated` instead. Returns the fault with the period
+    /// during which it is reported.
     fn crash_loop_fault(&self, restarts: &[RestartCounts]) -> Option<(Range<u64>, FailingPod)> {
-        let looping = self.containers().zip(restarts).filter(|((container, is_init), restarts)| {
-            restarts.in_a_row >= LOOP_RESTARTS && !container.has_completed(*is_init)
+        // A container that is running counts as looping only until that run has lasted long enough.
+        let looping = self.containers_with_init_flag().zip(restarts).filter(|((container, is_init), restarts)| {
+            restarts.in_a_row >= CRASH_LOOP_RESTARTS && !container.has_completed(*is_init)
         });
         let reported_until = |container: &ContainerStatus| {
-            container.state.running.as_ref().map_or(u64::MAX, |run| run.started_at.0 + STABLE_RUN)
+            container.state.running.as_ref().map_or(u64::MAX, |run| run.started_at.0 + STABLE_RUN_SECONDS)
         };
         let container =
             looping.map(|((container, _), _)| container).max_by_key(|container| reported_until(container))?;
@@ -334,20 +339,21 @@ impl PodObject {
 
         // Accept Events from well before the last exit, because the kubelet writes at most one Event in five minutes
         // about a pod that has had many.
-        let events_since = container.last_exit().map(|exit| exit.finished_at.0.saturating_sub(STABLE_RUN));
+        let events_since = container.last_exit().map(|exit| exit.finished_at.0.saturating_sub(STABLE_RUN_SECONDS));
         Some((0..reported_until(container), FailingPod { events_since, ..pod }))
     }
 
     /// Detects a pod that is unscheduled, or has a container that does not start. The `Pending` phase alone is not
-    /// enough, because after a reboot such a pod can still be in phase `Running`.
+    /// enough, because after a reboot such a pod can still be in phase `Running`. Returns the fault with the period
+    /// during which it is reported.
     fn stuck_fault(&self, times: ClockTimes) -> Option<(Range<u64>, FailingPod)> {
         let changed = self.condition_changed_at("Ready").or_else(|| self.condition_changed_at("PodScheduled"));
-        let waiting_since = match changed {
+        let unready_since = match changed {
             None | Some(0) => self.metadata.creation_timestamp.0,
             Some(at) => at,
         };
         // Measure the wait from boot at the earliest, so that the node's downtime does not count.
-        let since = waiting_since.max(times.boot);
+        let since = unready_since.max(times.boot);
 
         if let Some(unplaced) = self.condition("PodScheduled").filter(|scheduled| scheduled.status == "False") {
             // Do not report a pod that a scheduling gate holds back, because that is intentional.
@@ -364,8 +370,9 @@ impl PodObject {
         }
 
         let waiting = || {
-            let all =
-                self.containers().filter_map(|(container, _)| Some((container, container.state.waiting.as_ref()?)));
+            let all = self
+                .containers_with_init_flag()
+                .filter_map(|(container, _)| Some((container, container.state.waiting.as_ref()?)));
             all.filter(|(_, waiting)| waiting.reason != "CrashLoopBackOff")
         };
         let pulling = waiting().find(|(_, waiting)| PULL_ERRORS.contains(&waiting.reason.as_str()));
@@ -403,15 +410,17 @@ impl ContainerStatus {
         succeeded(&self.state) && (is_init || !succeeded(&self.last_state))
     }
 
-    /// Counts the container's total and consecutive restarts. `before` is the pod's previous state, if it is known.
-    fn count_restarts(&self, before: Option<&PodSummary>, times: ClockTimes) -> RestartCounts {
+    /// Counts the container's total and consecutive restarts. A long run resets the consecutive count. Otherwise the
+    /// restarts since `previous`, the pod's last known state, are added to it.
+    fn count_restarts(&self, previous: Option<&PodSummary>, times: ClockTimes) -> RestartCounts {
         let container = sanitised_name(&self.name);
         let total = self.restart_count;
         // Count a start time of 0 (1970-01-01) as a short run, because containerd reports it for a container that could
         // not start.
-        let was_short = |run: &RunState| run.started_at.0 == 0 || run.finished_at.0 < run.started_at.0 + STABLE_RUN;
+        let was_short =
+            |run: &RunState| run.started_at.0 == 0 || run.finished_at.0 < run.started_at.0 + STABLE_RUN_SECONDS;
 
-        let in_a_row = match (self.last_exit().map(was_short), before) {
+        let in_a_row = match (self.last_exit().map(was_short), previous) {
             (Some(false), _) => 0,
             (_, Some(pod)) => match pod.restarts.iter().find(|known| known.container == container) {
                 Some(known) => known.in_a_row.saturating_add(total.saturating_sub(known.total)),
@@ -419,7 +428,7 @@ impl ContainerStatus {
             },
             // This pod is new to us and its last run was short, so assume that all its restarts were consecutive. Skip
             // this just after boot: a single crash is common then, and reboots have added to the total.
-            (Some(true), None) if times.now >= times.boot + STABLE_RUN => total,
+            (Some(true), None) if times.now >= times.boot + STABLE_RUN_SECONDS => total,
             (_, None) => 0,
         };
         RestartCounts { container, total, in_a_row }

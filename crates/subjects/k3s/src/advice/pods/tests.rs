@@ -46,7 +46,7 @@ fn warnings_at(pages: &mut WorkloadPager, node: &[NamespaceCache], minute: u64) 
     pages
         .workload_warnings(
             &PodReport::from_namespaces(node, NOW),
-            &SandboxHealth::Quiet,
+            &SandboxHealth::NoFailures,
             Timestamp::ZERO + Duration::from_mins(minute),
         )
         .unwrap()
@@ -133,7 +133,7 @@ fn a_pod_without_a_node_is_reported_with_the_schedulers_reason_unless_it_is_gate
     send(&node[1..], "DELETED", &placed);
     send(&node, "ADDED", &placed);
     assert_eq!(
-        PodReport::from_namespaces(&node, NOW).count_workloads(PodFault::Pending),
+        PodReport::from_namespaces(&node, NOW).count_failing_workloads(PodFault::Pending),
         Some(0),
         "its containers get time to start"
     );
@@ -190,7 +190,7 @@ fn a_recorded_crash_loop_counts_from_its_fifth_restart_in_any_state() {
 fn a_crash_loop_ends_after_ten_minutes_of_running_and_old_restarts_do_not_count_again() {
     let node = listed("", TIMES);
     send(&node, "ADDED", &crashing("a"));
-    let looping = || PodReport::from_namespaces(&node, NOW).count_workloads(PodFault::CrashLoop);
+    let looping = || PodReport::from_namespaces(&node, NOW).count_failing_workloads(PodFault::CrashLoop);
     assert_eq!(looping(), Some(1));
     send(&node, "MODIFIED", &pod("a", 10, &running(), &exited(1, 1)));
     assert_eq!([9, 10].map(|minutes| faults(&node, NOW + minutes * MINUTE).len()), [1, 0]);
@@ -225,7 +225,7 @@ fn restarts_and_waiting_from_before_a_boot_do_not_count() {
     let after = |minutes| {
         WorkloadPager::default().workload_warnings(
             &clear,
-            &SandboxHealth::Quiet,
+            &SandboxHealth::NoFailures,
             Timestamp::ZERO + Duration::from_mins(minutes),
         )
     };
@@ -275,8 +275,8 @@ fn unreadable_pods_are_unknown_and_keep_their_last_failures() {
     let mut report = PodReport::from_namespaces(&node, NOW);
     assert_eq!(
         (
-            report.count_workloads(PodFault::CrashLoop),
-            WorkloadPager::default().workload_warnings(&report, &SandboxHealth::Quiet, Timestamp::ZERO)
+            report.count_failing_workloads(PodFault::CrashLoop),
+            WorkloadPager::default().workload_warnings(&report, &SandboxHealth::NoFailures, Timestamp::ZERO)
         ),
         (None, None)
     );
@@ -349,7 +349,9 @@ fn a_serving_pod_is_reported_once_it_has_run_for_15_minutes_without_being_ready(
         let node = listed("", TIMES);
         let counts = || {
             [14, 15].map(|minutes| {
-                PodReport::from_namespaces(&node, NOW + minutes * MINUTE).count_workloads(PodFault::NotReady).unwrap()
+                PodReport::from_namespaces(&node, NOW + minutes * MINUTE)
+                    .count_failing_workloads(PodFault::NotReady)
+                    .unwrap()
             })
         };
 
@@ -394,7 +396,7 @@ fn a_reboot_does_not_resolve_the_page_of_a_pod_that_is_still_not_ready() {
 
     let report = PodReport::from_namespaces(&node, NOW + 14 * MINUTE);
     let uptime = Timestamp::ZERO + Duration::from_mins(16);
-    assert_eq!(WorkloadPager::default().workload_warnings(&report, &SandboxHealth::Quiet, uptime), None);
+    assert_eq!(WorkloadPager::default().workload_warnings(&report, &SandboxHealth::NoFailures, uptime), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Each failing workload normally gets its own page. All evictions share one page, and workloads that begin to fail at
 //! about the same time share another. Pods that wait for a sandbox share a third.
 
-use super::status::{EVICTION_SHOWN, PENDING_GRACE};
+use super::status::{EVICTION_REPORT_SECONDS, PENDING_GRACE};
 use super::{
     FailingPod, FailingWorkload, PodFault, PodReadError, PodReport, SandboxHealth, UnreadableNamespace, Workload,
 };
@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::current_platform;
 
 /// The key of the warning about workloads that began to fail together.
 pub const BURST_KEY: &str = "several workloads";
@@ -41,6 +41,7 @@ pub(super) struct WorkloadPager {
     onsets: BTreeMap<Workload, Onset>,
 }
 
+/// When a workload began to fail, and whether so many did at about that time that they share a page.
 #[derive(Clone, Copy, Debug)]
 struct Onset {
     at: Timestamp,
@@ -63,16 +64,19 @@ impl WorkloadPager {
         now: Timestamp,
     ) -> Option<Vec<Warning>> {
         let agent_age = now.saturating_since(self.started);
+
+        // Pick an example pod of each workload, and set aside the workloads whose pods only wait for a sandbox.
         let mut broken = Vec::new();
-        let mut explained = Vec::new();
+        let mut awaiting_sandbox = Vec::new();
         for failing in &report.failing {
             let pods = || failing.pods.iter().filter(|pod| pod.fault != PodFault::Evicted);
-            match pods().find(|pod| !sandboxes.may_explain(&failing.workload.namespace, pod, agent_age)) {
+            match pods().find(|pod| !sandboxes.may_explain_pending_pod(&failing.workload.namespace, pod, agent_age)) {
                 Some(pod) => broken.push((failing, pod)),
-                None => explained.extend(pods().next().map(|pod| (failing, pod))),
+                None => awaiting_sandbox.extend(pods().next().map(|pod| (failing, pod))),
             }
         }
 
+        // If too many workloads have begun to fail recently, the new ones share one page.
         let is_recent = |onset: &Onset| now.saturating_since(onset.at) < BURST_TIME;
         let recent_count =
             broken.iter().filter(|(failing, _)| self.onsets.get(&failing.workload).is_none_or(is_recent)).count();
@@ -85,12 +89,16 @@ impl WorkloadPager {
         let mut warnings = Vec::from_iter(sandboxes.lasting_failures().map(sandbox_warning));
         warnings.extend(eviction_warning(report));
         warnings.extend(burst_warning(&burst));
-        warnings.extend(single.iter().map(|(failing, pod)| workload_warning(failing, pod, true)));
-        warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| workload_warning(failing, pod, false)));
+        for (failing, pod) in &single {
+            warnings.push(workload_warning(failing, pod));
+        }
+        for (failing, pod) in burst.iter().chain(&awaiting_sandbox) {
+            warnings.push(Warning { page: false, ..workload_warning(failing, pod) });
+        }
 
         // Wait longer if a pod may yet fail: its time without readiness counts from its own start, not from the boot.
-        let settling = if report.may_fail { 2 * PENDING_GRACE } else { PENDING_GRACE };
-        let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(settling);
+        let settle_seconds = if report.has_upcoming_fault { 2 * PENDING_GRACE } else { PENDING_GRACE };
+        let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(settle_seconds);
         let can_rule_out_failures = report.is_complete && is_settled;
         if warnings.is_empty() && !can_rule_out_failures { None } else { Some(warnings) }
     }
@@ -107,7 +115,7 @@ fn burst_warning(burst: &[(&FailingWorkload, &FailingPod)]) -> Option<Warning> {
     let text = sentence![workloads, " failing, after several began to fail together: ", names];
     let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
                      the network, storage or a registry.";
-    Some(Warning { error, ..warning::page(BURST_KEY, text, next_step) })
+    Some(Warning { error, ..warning::paging(BURST_KEY, text, next_step) })
 }
 
 /// The keys of the warnings that are neither raised nor ruled out.
@@ -116,7 +124,7 @@ pub(super) fn undecided_keys(report: &PodReport, sandboxes: &SandboxHealth) -> V
     if report.undecided.len() > BURST_SIZE {
         keys.push(BURST_KEY.to_owned());
     }
-    if *sandboxes != SandboxHealth::Quiet && sandboxes.lasting_failures().is_none() {
+    if *sandboxes != SandboxHealth::NoFailures && sandboxes.lasting_failures().is_none() {
         keys.push(SANDBOXES_KEY.to_owned());
     }
     keys
@@ -133,11 +141,11 @@ fn sandbox_warning(failures: &SandboxFailures) -> Warning {
         "Fix what the error names. `kubectl get events -A --field-selector reason=FailedCreatePodSandBox` lists the \
          pods. This warning ends {minutes} min after the last failure."
     );
-    Warning { error: failures.error.clone(), ..warning::page(SANDBOXES_KEY, text, next_step) }
+    Warning { error: failures.error.clone(), ..warning::paging(SANDBOXES_KEY, text, next_step) }
 }
 
-/// Builds the warning for a failing workload, with `pod` as the example.
-fn workload_warning(FailingWorkload { workload, pods }: &FailingWorkload, pod: &FailingPod, page: bool) -> Warning {
+/// Builds the paging warning for a failing workload, with `pod` as the example.
+fn workload_warning(FailingWorkload { workload, pods }: &FailingWorkload, pod: &FailingPod) -> Warning {
     let namespace = &workload.namespace;
     let name = &pod.name;
     let next_step = match (pod.fault, &pod.container) {
@@ -149,12 +157,13 @@ fn workload_warning(FailingWorkload { workload, pods }: &FailingWorkload, pod: &
     };
 
     let key = workload.to_string();
-    let alike = counted_noun(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
-    let how_many = if pod.fault == PodFault::NotCreated { Sentence::default() } else { sentence![" (", alike, ")"] };
+    let alike_pods = counted_noun(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
+    let how_many =
+        if pod.fault == PodFault::NotCreated { Sentence::default() } else { sentence![" (", alike_pods, ")"] };
     let text = sentence![headline(&key, pod.fault), how_many, ": ", pod.detail.clone()];
     let is_crash_loop = pod.fault == PodFault::CrashLoop;
     let error = pod.message.clone();
-    Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), ..Warning::default() }
+    Warning { key, text, next_step, error, page: true, is_crash_loop, run: pod.run.clone(), ..Warning::default() }
 }
 
 fn headline(workload: &str, fault: PodFault) -> String {
@@ -182,11 +191,11 @@ fn eviction_warning(report: &PodReport) -> Option<Warning> {
             .map(|(failing, pods)| sentence![failing.workload.to_string(), " (", Figure::Count(*pods as u64), ")"]),
     );
     let workloads = counted_noun(counts.len(), "workload");
-    let minutes = EVICTION_SHOWN / 60;
+    let minutes = EVICTION_REPORT_SECONDS / 60;
     let text = sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names];
     let next_step = "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
                      whether the node is still under pressure.";
-    Some(Warning { error: example.message.clone(), ..warning::page("evictions", text, next_step) })
+    Some(Warning { error: example.message.clone(), ..warning::paging("evictions", text, next_step) })
 }
 
 /// Returns a single warning about namespaces whose pods cannot be read, or an empty list if there are none. `None` if
@@ -215,16 +224,17 @@ pub(super) fn unreadable_warnings(report: &PodReport) -> Option<Vec<Warning>> {
     }])
 }
 
+/// Tells the operator how to make the namespace's pods readable again.
 fn unreadable_remedy(UnreadableNamespace { namespace, error, .. }: &UnreadableNamespace) -> String {
     const BINDING: &str = "zeta-bft-pods --clusterrole zeta-bft-pods --group zeta-bft";
-    let install = format!("On a server, {}", platform().grant_pod_rights_advice());
+    let grant_rights = format!("On a server, {}", current_platform().grant_pod_rights_advice());
 
     match (error, namespace.as_str()) {
         // The NixOS module creates a role binding in every listed namespace.
-        (PodReadError::Forbidden, _) if platform().is_nixos() => format!("{install}."),
-        (PodReadError::Forbidden, "kube-system") => format!("{install}."),
+        (PodReadError::Forbidden, _) if current_platform().is_nixos() => format!("{grant_rights}."),
+        (PodReadError::Forbidden, "kube-system") => format!("{grant_rights}."),
         (PodReadError::Forbidden, ALL_NAMESPACES) => {
-            format!("{install}, then run `kubectl create clusterrolebinding {BINDING}`.")
+            format!("{grant_rights}, then run `kubectl create clusterrolebinding {BINDING}`.")
         }
         (PodReadError::Forbidden, _) => {
             format!("Run `kubectl -n {namespace} create rolebinding {BINDING}`, or correct `pod_namespaces`.")
@@ -233,8 +243,8 @@ fn unreadable_remedy(UnreadableNamespace { namespace, error, .. }: &UnreadableNa
         (PodReadError::NoNodeName, _) => {
             format!(
                 "Set `node_name` for k3s in {}, then {}.",
-                platform().where_to_edit("subjects.k3s"),
-                platform().apply_advice()
+                current_platform().where_to_edit("subjects.k3s"),
+                current_platform().apply_config_advice()
             )
         }
         (PodReadError::Unreachable | PodReadError::NotReady | PodReadError::Response(_), _) => {
@@ -270,7 +280,7 @@ mod tests {
 
         for &fault in PodFault::ALL {
             let pod = FailingPod::new("web-1".into(), fault, misleading.clone().into());
-            let warning = workload_warning(&failing, &pod, true);
+            let warning = workload_warning(&failing, &pod);
             assert_eq!(warning.is_crash_loop, fault == PodFault::CrashLoop, "{fault}");
         }
     }

@@ -91,7 +91,7 @@ enum PanicPosition {
     /// In the panic message, before the stack trace of the goroutine that panicked.
     Message,
     /// In the panicking goroutine's stack, where all frames so far belong to Go's runtime.
-    Top,
+    InRuntimeFrames,
     /// Further down the stack of a panic that began in bbolt, containerd's database library: the first frame outside
     /// Go's runtime was bbolt's.
     BelowBolt,
@@ -123,7 +123,7 @@ fn is_exit_line(line: &str) -> bool {
 impl ContainerdLogScanner {
     /// Whether `line` can be the first line of a containerd run: its start message or its exit error. The exit error
     /// counts because containerd logs nothing else if its configuration is invalid.
-    pub(crate) fn begins_log(line: &str) -> bool {
+    pub(crate) fn can_begin_run(line: &str) -> bool {
         is_start_line(line) || is_exit_line(line)
     }
 
@@ -164,9 +164,11 @@ impl ContainerdLogScanner {
     fn scan_stack_line(&mut self, line: &str) {
         let Some(failure) = &mut self.failure else { return };
         self.panic = match self.panic {
-            PanicPosition::Message if line.starts_with("goroutine ") => PanicPosition::Top,
-            PanicPosition::Top if line.starts_with("runtime.") || line.starts_with("panic(") => PanicPosition::Top,
-            PanicPosition::Top if line.contains("go.etcd.io/bbolt") => {
+            PanicPosition::Message if line.starts_with("goroutine ") => PanicPosition::InRuntimeFrames,
+            PanicPosition::InRuntimeFrames if line.starts_with("runtime.") || line.starts_with("panic(") => {
+                PanicPosition::InRuntimeFrames
+            }
+            PanicPosition::InRuntimeFrames if line.contains("go.etcd.io/bbolt") => {
                 failure.fault = ContainerdFault::MetadataDamaged;
                 PanicPosition::BelowBolt
             }
@@ -176,7 +178,9 @@ impl ContainerdLogScanner {
             }
             PanicPosition::BelowBolt if !line.starts_with("goroutine ") => PanicPosition::BelowBolt,
             PanicPosition::Message => PanicPosition::Message,
-            PanicPosition::Outside | PanicPosition::Top | PanicPosition::BelowBolt => PanicPosition::Outside,
+            PanicPosition::Outside | PanicPosition::InRuntimeFrames | PanicPosition::BelowBolt => {
+                PanicPosition::Outside
+            }
         };
     }
 }

@@ -4,7 +4,7 @@ use super::network::HostNetwork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub(crate) const PROFILES: &str = "/nix/var/nix/profiles";
+pub(crate) const NIX_PROFILES: &str = "/nix/var/nix/profiles";
 
 /// Identifies the binary and configuration that k3s started with, and the host's current kernel and NixOS generation.
 /// Contains no secrets.
@@ -68,7 +68,7 @@ impl NixosGeneration {
     pub(crate) fn switch_command(&self) -> String {
         match self.number {
             Some(number) => format!(
-                "nix-env -p {PROFILES}/system -G {number} && {PROFILES}/system/bin/switch-to-configuration switch"
+                "nix-env -p {NIX_PROFILES}/system -G {number} && {NIX_PROFILES}/system/bin/switch-to-configuration switch"
             ),
             None => format!("{}/bin/switch-to-configuration switch", self.system),
         }
@@ -80,7 +80,7 @@ impl NixosGeneration {
 pub(crate) struct HostFacts {
     pub(crate) name: Option<String>,
     /// The file system of the data directory and of the datastore, by their paths.
-    pub(crate) volumes: BTreeMap<String, Volume>,
+    pub(crate) volumes: BTreeMap<String, VolumeIdentity>,
     /// The back end of the `iptables` that k3s would run.
     pub(crate) iptables: Option<String>,
     /// Each agent adds this, because the collector has no access to the host's network.
@@ -93,8 +93,9 @@ impl HostFacts {
     }
 }
 
+/// Identifies a mounted file system, so that its replacement can be noticed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Volume {
+pub(crate) struct VolumeIdentity {
     pub(crate) mount_point: String,
     /// When the mounted directory was created, in Unix seconds. Unlike a device's name or number, this stays the same
     /// when disks change their order.

@@ -7,15 +7,17 @@ use std::path::Path;
 use zeta_bft_host::files;
 
 /// Maximum size of one of the kernel's tables, in bytes.
-const MAX_TABLE: u64 = 1024 * 1024;
+const MAX_TABLE_BYTES: u64 = 1024 * 1024;
 /// The name prefixes of the links that come and go with k3s, its network plugin or another container engine.
-const CONTAINER_LINKS: [&str; 9] = ["cni", "flannel", "cilium", "cali", "vxlan.", "tunl", "kube-", "docker", "br-"];
-/// k3s's default networks for pods and Services. Some of their addresses have no route.
+const CONTAINER_LINK_PREFIXES: [&str; 9] =
+    ["cni", "flannel", "cilium", "cali", "vxlan.", "tunl", "kube-", "docker", "br-"];
+/// The address and mask of 10.42.0.0/15: k3s's default networks for pods and Services. Some of their addresses have no
+/// route.
 const CLUSTER_NETWORKS: (u32, u32) = (0x0a2a_0000, 0xfffe_0000);
 /// The flag of an IPv6 privacy address, which the kernel replaces daily.
 const IPV6_TEMPORARY_FLAG: u8 = 0x01;
 /// The flags of an ARP entry that is complete and permanent.
-const PERMANENT: &str = "0x6";
+const PERMANENT_ARP_FLAGS: &str = "0x6";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostNetwork {
@@ -25,6 +27,7 @@ pub(crate) struct HostNetwork {
     pub(crate) default_route: Option<String>,
 }
 
+/// A line of `/proc/net/route`.
 struct Route<'a> {
     link: &'a str,
     destination: u32,
@@ -53,21 +56,23 @@ impl HostNetwork {
     /// Reads the host's addresses and default route. Returns `None` if the IPv4 tables cannot be read. The IPv6 tables
     /// are optional, because a kernel may have no IPv6.
     pub(crate) fn read() -> Option<Self> {
-        let table = |name| files::read_text(&Path::new("/proc/self/net").join(name), MAX_TABLE).ok();
+        let table = |name| files::read_text(&Path::new("/proc/self/net").join(name), MAX_TABLE_BYTES).ok();
         let ipv6 = |name| table(name).unwrap_or_default();
         Some(Self::parse(&table("route")?, &table("fib_trie")?, &ipv6("ipv6_route"), &ipv6("if_inet6")))
     }
 
+    /// Parses the `/proc/net` tables that the parameters are named after. Leaves out the addresses of loopback and of
+    /// containers' networks, and prefers the IPv4 default route with the lowest metric to one of IPv6.
     fn parse(route: &str, fib_trie: &str, ipv6_route: &str, if_inet6: &str) -> Self {
         let routes: Vec<_> = route.lines().filter_map(Route::parse).collect();
         let container_routes = routes.iter().filter(|route| is_container_link(route.link) && route.mask != 0);
         let excluded: Vec<_> =
             container_routes.map(|route| (route.destination, route.mask)).chain([CLUSTER_NETWORKS]).collect();
-        let is_own = |address: &Ipv4Addr| {
+        let is_host_address = |address: &Ipv4Addr| {
             let is_excluded = excluded.iter().any(|(network, mask)| address.to_bits() & mask == *network);
             !(is_excluded || address.is_loopback() || address.is_link_local())
         };
-        let ipv4 = local_addresses(fib_trie).filter(is_own).map(IpAddr::from);
+        let ipv4 = parse_local_ipv4_addresses(fib_trie).filter(is_host_address).map(IpAddr::from);
 
         let default = routes.iter().filter(|route| route.mask == 0).min_by_key(|route| route.metric);
         let default_route = default.map(|Route { link, gateway, .. }| match *gateway {
@@ -82,32 +87,32 @@ impl HostNetwork {
     }
 }
 
-/// The first permanent neighbour on `link` that is the destination of no route. `tables` is `/proc/self/net`.
-pub(crate) fn unrouted_neighbour(tables: &Path, link: &str) -> Option<Ipv4Addr> {
-    let table = |name| files::read_text(&tables.join(name), MAX_TABLE).ok();
+/// The first permanent neighbour on `link` that is the destination of no route. `proc_net` is `/proc/self/net`.
+pub(crate) fn unrouted_neighbour(proc_net: &Path, link: &str) -> Option<Ipv4Addr> {
+    let table = |name| files::read_text(&proc_net.join(name), MAX_TABLE_BYTES).ok();
     let routed: BTreeSet<_> = table("route")?.lines().filter_map(Route::parse).map(|route| route.destination).collect();
 
     let neighbour = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [address, _, PERMANENT, _, _, device] if device == link => address.parse::<Ipv4Addr>().ok(),
+        [address, _, PERMANENT_ARP_FLAGS, _, _, device] if device == link => address.parse::<Ipv4Addr>().ok(),
         _ => None,
     };
     table("arp")?.lines().filter_map(neighbour).filter(|address| !routed.contains(&address.to_bits())).min()
 }
 
 /// The networks that are routed through `link`. `None` if the table cannot be read.
-pub(crate) fn networks_routed_through(tables: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
-    let table = files::read_text(&tables.join("route"), MAX_TABLE).ok()?;
+pub(crate) fn networks_routed_through(proc_net: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
+    let table = files::read_text(&proc_net.join("route"), MAX_TABLE_BYTES).ok()?;
     let routes = table.lines().filter_map(Route::parse).filter(|route| route.link == link);
     Some(routes.map(|route| Ipv4Addr::from_bits(route.destination)).collect())
 }
 
 fn is_container_link(link: &str) -> bool {
-    CONTAINER_LINKS.iter().any(|start| link.starts_with(start))
+    CONTAINER_LINK_PREFIXES.iter().any(|start| link.starts_with(start))
 }
 
 /// The host's IPv4 addresses. Each leaf of the trie is a line with its address, and then one line for each of its
 /// routes.
-pub fn local_addresses(fib_trie: &str) -> impl Iterator<Item = Ipv4Addr> {
+pub fn parse_local_ipv4_addresses(fib_trie: &str) -> impl Iterator<Item = Ipv4Addr> {
     let leaves = fib_trie.split("|-- ").filter(|leaf| leaf.lines().any(|line| line.trim() == "/32 host LOCAL"));
     leaves.filter_map(|leaf| leaf.lines().next()?.trim().parse().ok())
 }

@@ -66,7 +66,7 @@ impl Fixture {
     }
 
     fn lookout(&self) -> CollectedFile {
-        owned_by(CollectedFile::new(self.path(), subject()), me())
+        with_owner_for_tests(CollectedFile::new(self.path(), subject()), me())
     }
 
     fn believed(&self) -> Result<RootFacts, ReportRejection> {
@@ -117,7 +117,7 @@ fn a_report_from_another_boot_is_rejected() {
 #[test]
 fn a_report_that_another_user_could_have_written_is_rejected() {
     let fixture = Fixture::new();
-    let of_another = owned_by(fixture.lookout(), me() + 1);
+    let of_another = with_owner_for_tests(fixture.lookout(), me() + 1);
     assert!(matches!(of_another.believed(fixture.at), Err(ReportRejection::NotRoots(uid)) if uid == me()));
     fixture.unseen(&of_another, fixture.at, "not by root");
     for mode in [0o664, 0o646, 0o666] {

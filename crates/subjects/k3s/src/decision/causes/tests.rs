@@ -126,7 +126,7 @@ fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
 #[test]
 fn no_advice_is_shortened_or_masked_in_a_page() {
     let table = RuleTable::built_in();
-    let explained = table.rows().iter().filter(|rule| is_symptom(&table, rule));
+    let explained = table.rows().iter().filter(|rule| is_symptom_rule(&table, rule));
     let longest = explained.map(|rule| first_sentence(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
 
     for says in all_advice() {
@@ -140,7 +140,7 @@ fn a_rule_that_explains_another_gives_no_advice_on_restarting() {
     let table = RuleTable::built_in();
     assert!(table.row("sqlite-damaged").unwrap().says.ends_with(". A restart will not help."));
 
-    for rule in table.rows().iter().filter(|rule| table.is_specific(rule)) {
+    for rule in table.rows().iter().filter(|rule| table.is_specific_rule(rule)) {
         assert!(!table.cause_text(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
     }
 }

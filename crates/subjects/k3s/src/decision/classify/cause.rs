@@ -33,35 +33,42 @@ pub(super) fn matches_any_exit(table: &RuleTable, rule: &Rule) -> bool {
 /// Names the fault that the `chosen` rule has found. Returns `None` for an exit without a log line, which fits many
 /// faults. `exit_line` is the line with which this run, or else the last run of its crash loop, exited.
 pub(super) fn name_fault(
-    matches: &RuleMatcher<'_, '_>,
+    matcher: &RuleMatcher<'_, '_>,
     chosen: &RuleMatch<'_, '_>,
     exit_line: Option<&str>,
-    lasting: Option<&RepairCause>,
+    repair_cause: Option<&RepairCause>,
 ) -> Option<String> {
-    let RuleMatcher { table, facts, .. } = matches;
-    let RuleMatch { rule, quote, .. } = *chosen;
-    if let Some(lasting) = lasting {
-        return Some(lasting.to_string());
+    let RuleMatcher { table, facts, .. } = matcher;
+    let RuleMatch { rule, matched_line: quote, .. } = *chosen;
+    if let Some(repair_cause) = repair_cause {
+        return Some(repair_cause.to_string());
+    }
+
+    // An exit is named after the line with which k3s exited.
+    match quote {
+        Some(MatchedLine::Fatal(line)) => return Some(signature(line)),
+        Some(MatchedLine::Error(line)) if Some(line) == exit_line => return Some(signature(line)),
+        None if matches_any_exit(table, rule) => return exit_line.map(signature),
+        _ => {}
     }
 
     // A failing datastore moves between these rules from one sample to the next.
     let is_outside_symptom = rule.class == Some(FaultClass::Environment)
         && rule.act == RuleAction::None
-        && !table.is_specific(rule)
-        && (table.is_general(rule) || rule.when.is_soft());
+        && !table.is_specific_rule(rule)
+        && (table.is_general_rule(rule) || rule.when.is_soft());
 
     // A server that has just returned still lists the worker's state as unknown.
     let lacks_server =
         NO_SERVER_RULES.contains(&&*rule.name) || (rule.name == "node-not-ready" && facts.sample.cut_off.is_some());
-    let outside = |reason: Option<Reason>| Some(format!("outside k3s: {reason:?}"));
+    let outside_k3s = |reason: Option<Reason>| Some(format!("outside k3s: {reason:?}"));
 
-    match quote {
-        Some(MatchedLine::Fatal(line)) => Some(signature(line)),
-        Some(MatchedLine::Error(line)) if Some(line) == exit_line => Some(signature(line)),
-        None if matches_any_exit(table, rule) => exit_line.map(signature),
+    if lacks_server {
         // On a server node, an unreachable API is the same fault as the loss of etcd's quorum.
-        _ if lacks_server => outside(None),
-        _ if is_outside_symptom => outside(rule.reason),
-        _ => Some(rule.name.clone()),
+        outside_k3s(None)
+    } else if is_outside_symptom {
+        outside_k3s(rule.reason)
+    } else {
+        Some(rule.name.clone())
     }
 }

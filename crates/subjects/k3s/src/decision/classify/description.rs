@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 /// The advice, the observations and the log lines of a finding.
 pub(super) struct FindingText<'f> {
     pub(super) says: String,
-    pub(super) has_hint: bool,
+    pub(super) has_cause_from_log: bool,
     pub(super) detail: String,
     pub(super) log_line: Option<&'f str>,
     /// The line with which this run, or else the last run of its crash loop, exited.
@@ -26,20 +26,22 @@ pub(super) struct FindingText<'f> {
 }
 
 impl<'f> FindingText<'f> {
-    pub(super) fn new(chosen: &RuleMatch<'_, 'f>, matches: &RuleMatcher<'_, 'f>) -> Self {
-        let RuleMatcher { table, facts, history, .. } = matches;
-        let RuleMatch { rule, quote, .. } = *chosen;
+    /// Words the finding of the `chosen` rule. If the log shows a newer or more exact cause, that replaces the rule's
+    /// own advice, and its line is quoted first.
+    pub(super) fn new(chosen: &RuleMatch<'_, 'f>, matcher: &RuleMatcher<'_, 'f>) -> Self {
+        let RuleMatcher { table, facts, history, .. } = matcher;
+        let RuleMatch { rule, matched_line: quote, .. } = *chosen;
         let detected = table.detected_condition(rule);
 
         let is_crash_loop = detected == Some(DetectedCondition::CrashLoop);
         let crash_line = if is_crash_loop { history.last_crash_line(facts.sample.at) } else { None };
-        let exit_line = matches.exit_line().or(crash_line);
+        let exit_line = matcher.exit_line().or(crash_line);
         let rule_line = match quote {
             Some(quote) => Some(quote.line()),
             None => detected.and_then(|detected| detected.log_line(facts.sample)),
         };
         let is_of_earlier_run = matches!(quote, Some(MatchedLine::Fatal(_))) && facts.is_fatal_from_earlier_run();
-        let earlier_line = if is_of_earlier_run {
+        let earlier_run_line = if is_of_earlier_run {
             rule_line
         } else if facts.unit.has_exited() {
             None
@@ -47,19 +49,19 @@ impl<'f> FindingText<'f> {
             crash_line
         };
 
-        let is_superseded = matches.is_superseded(chosen);
-        let newer = if is_superseded { newer_cause(rule, matches) } else { None };
-        let mut detail = if newer.is_some() { Vec::new() } else { chosen.observed.clone() };
-        let own_line = if newer.is_some() { None } else { rule_line.or(exit_line) };
-        let cause = newer.or_else(|| explain_symptom(table, rule, own_line, facts));
+        let is_superseded = matcher.is_superseded(chosen);
+        let current_cause = if is_superseded { explain_current_errors(rule, matcher) } else { None };
+        let mut detail = if current_cause.is_some() { Vec::new() } else { chosen.observations.clone() };
+        let matched_line = if current_cause.is_some() { None } else { rule_line.or(exit_line) };
+        let cause = current_cause.or_else(|| explain_symptom(table, rule, matched_line, facts));
         let log_line = match &cause {
             Some(cause) => Some(cause.line),
-            None => own_line.or_else(|| dominant_error(rule, facts)),
+            None => matched_line.or_else(|| most_significant_error(rule, facts)),
         };
 
-        let quoted = |line: &str| recency::quote_with_age(line, Some(line) == earlier_line, facts);
-        if own_line != log_line {
-            detail.extend(own_line.map(quoted));
+        let quoted = |line: &str| recency::quote_with_age(line, Some(line) == earlier_run_line, facts);
+        if matched_line != log_line {
+            detail.extend(matched_line.map(quoted));
         }
         // Pages truncate the detail, so put the log line before the probe results.
         if let Some(line) = log_line {
@@ -67,29 +69,30 @@ impl<'f> FindingText<'f> {
         }
 
         Self {
-            has_hint: cause.is_some(),
-            says: cause.map_or_else(|| rule.says.clone(), |cause| cause.says),
+            has_cause_from_log: cause.is_some(),
+            says: cause.map_or_else(|| rule.says.clone(), |cause| cause.text),
             detail: detail.join("; "),
             log_line,
             exit_line,
             is_of_earlier_run,
-            is_outdated: is_superseded && matches.is_grace_over(),
+            is_outdated: is_superseded && matcher.is_grace_over(),
         }
     }
 }
 
 /// Explains the errors that k3s logs now. Any start logs some, so during the grace period only a known cause counts.
-fn newer_cause<'f>(rule: &Rule, matches: &RuleMatcher<'_, 'f>) -> Option<CauseExplanation<'f>> {
-    if matches.is_grace_over() {
-        return explain_newer_errors(matches.table, rule, &matches.facts);
+fn explain_current_errors<'f>(rule: &Rule, matcher: &RuleMatcher<'_, 'f>) -> Option<CauseExplanation<'f>> {
+    if matcher.is_grace_over() {
+        return explain_newer_errors(matcher.table, rule, &matcher.facts);
     }
 
-    let known = matches.first_current_match(RuleTable::is_specific)?;
-    Some(CauseExplanation { says: known.rule.says.clone(), line: known.quote?.line() })
+    let known = matcher.first_current_match(RuleTable::is_specific_rule)?;
+    Some(CauseExplanation { text: known.rule.says.clone(), line: known.matched_line?.line() })
 }
 
-/// The most significant error of a k3s that fails.
-fn dominant_error<'f>(rule: &Rule, facts: &RuleFacts<'f>) -> Option<&'f str> {
+/// The log line to quote for a failing k3s if the rule matched none: a current error, else any error of a start, else a
+/// minor line. `None` if k3s is healthy, or the rule reports no fault of k3s.
+fn most_significant_error<'f>(rule: &Rule, facts: &RuleFacts<'f>) -> Option<&'f str> {
     // k3s exits with 0 when a component dies, which looks like a stop.
     if facts.unit == UnitWord::Stopped {
         return facts.fatal_line();

@@ -7,7 +7,7 @@
 //! Only the wording changes. The class, the page, the repair and the vetoes are still decided from the whole log.
 
 use super::{Finding, NO_RULE};
-use crate::decision::causes::{first_sentence, is_symptom};
+use crate::decision::causes::{first_sentence, is_symptom_rule};
 use crate::decision::conditions::quote_log_line;
 use crate::log::ErrorLine;
 use crate::probes::sample::Sample;
@@ -31,8 +31,8 @@ enum CauseInsight {
 impl CauseInsight {
     fn for_finding(finding: &Finding, table: &RuleTable) -> Self {
         match table.row(&finding.row) {
-            Some(rule) if finding.has_hint || rule.frozen => Self::Hint,
-            Some(rule) if is_symptom(table, rule) => Self::Symptom,
+            Some(rule) if finding.has_cause_from_log || rule.frozen => Self::Hint,
+            Some(rule) if is_symptom_rule(table, rule) => Self::Symptom,
             _ => Self::Cause,
         }
     }
@@ -51,8 +51,8 @@ impl PagedCause {
     /// The cause that `finding` names, if it quotes an error line of `sample` and may be kept for the whole outage.
     fn from_finding(finding: &Finding, sample: &Sample, table: &RuleTable) -> Option<Self> {
         let rule = table.row(&finding.row)?;
-        let names_cause = finding.has_hint || table.is_specific(rule);
-        if !names_cause || !depends_on_outage(table, rule) {
+        let names_cause = finding.has_cause_from_log || table.is_specific_rule(rule);
+        if !names_cause || !may_reword_for_outage(table, rule) {
             return None;
         }
 
@@ -68,13 +68,13 @@ impl PagedCause {
     }
 
     /// The paged finding, with the age of its error and the observations of `present` as its detail.
-    fn recall(&self, present: &Finding, table: &RuleTable, now: Timestamp) -> Finding {
+    fn recalled_finding(&self, present: &Finding, table: &RuleTable, now: Timestamp) -> Finding {
         let minutes = (self.error.age + now.saturating_since(self.seen_at)).as_secs() / 60;
         let detail = format!("{minutes} min ago, {}; now: {}", quote_log_line(&self.error.line), present.detail);
 
         // The rule's veto has expired, and with it its advice on restarting.
         let says = match table.row(&self.finding.row) {
-            Some(rule) if !self.finding.has_hint => table.cause_text(rule).to_owned(),
+            Some(rule) if !self.finding.has_cause_from_log => table.cause_text(rule).to_owned(),
             _ => self.finding.says.clone(),
         };
         Finding { says, detail, ..self.finding.clone() }
@@ -85,18 +85,18 @@ impl PagedCause {
 #[derive(Debug, Default)]
 pub(crate) struct OutageCause {
     /// The time of the last healthy sample.
-    worked_at: Option<Timestamp>,
-    named: Option<PagedCause>,
+    last_healthy_at: Option<Timestamp>,
+    paged_cause: Option<PagedCause>,
 }
 
 impl OutageCause {
     pub(crate) fn forget_cause(&mut self) {
-        self.named = None;
+        self.paged_cause = None;
     }
 
     /// Rewords `finding` so that the cause it names belongs to the present outage. `classify` is the function that
     /// produced `finding` from `sample`.
-    pub(crate) fn reword(
+    pub(crate) fn reword_for_outage(
         &mut self,
         finding: &Finding,
         sample: &Sample,
@@ -104,12 +104,14 @@ impl OutageCause {
         classify: impl FnOnce(&Sample) -> Finding,
     ) -> Finding {
         if finding.verdict == Verdict::Up {
-            *self = Self { worked_at: Some(sample.at), named: None };
+            *self = Self { last_healthy_at: Some(sample.at), paged_cause: None };
             return finding.clone();
         }
 
-        let rule = table.row(&finding.row).filter(|rule| depends_on_outage(table, rule));
-        let trimmed_sample = rule.and_then(|rule| self.without_old_errors(sample, finding, table.is_general(rule)));
+        // Classify again without the old errors, and take only the wording from that result.
+        let rule = table.row(&finding.row).filter(|rule| may_reword_for_outage(table, rule));
+        let trimmed_sample =
+            rule.and_then(|rule| self.without_old_errors(sample, finding, table.is_general_rule(rule)));
         let reclassified = trimmed_sample.as_ref().map(classify);
         let present = match reclassified.filter(|other| other.class.is_some() && other.row != NO_RULE) {
             Some(other) if other.row != finding.row && has_repair_step(&other, table) => {
@@ -121,14 +123,18 @@ impl OutageCause {
         self.keep_best_cause(present, sample, table)
     }
 
-    /// A copy of `sample` without the errors that k3s has since got past. `None` if it has no such errors.
-    fn without_old_errors(&self, sample: &Sample, finding: &Finding, is_general: bool) -> Option<Sample> {
-        let longest_age = self.worked_at.map_or(Duration::MAX, |at| sample.at.saturating_since(at) + PROBE_LAG);
+    /// A copy of `sample` without the errors that predate this outage, or that k3s would have logged again if they
+    /// still applied. `None` if it has no such errors.
+    fn without_old_errors(&self, sample: &Sample, finding: &Finding, is_general_rule: bool) -> Option<Sample> {
+        let outage_age = self.last_healthy_at.map_or(Duration::MAX, |at| sample.at.saturating_since(at) + PROBE_LAG);
         // k3s retries whatever a general rule matches, so it would have logged that again.
         let was_retried = |error: &ErrorLine| {
-            is_general && !finding.has_hint && !error.is_current() && finding.log_line.as_ref() == Some(&error.line)
+            is_general_rule
+                && !finding.has_cause_from_log
+                && !error.is_current()
+                && finding.log_line.as_ref() == Some(&error.line)
         };
-        let is_old = |error: &ErrorLine| error.age > longest_age || was_retried(error);
+        let is_old = |error: &ErrorLine| error.age > outage_age || was_retried(error);
 
         let log = sample.run_log()?;
         if !log.errors.iter().chain(&log.minor).any(is_old) {
@@ -146,20 +152,20 @@ impl OutageCause {
     /// Otherwise, if `present` pages, remembers its cause in place of the earlier one.
     fn keep_best_cause(&mut self, present: Finding, sample: &Sample, table: &RuleTable) -> Finding {
         // An exit has its own last line, and a repair must say what it is for.
-        if present.ended || present.is_inherited || has_repair_step(&present, table) {
+        if present.has_exited || present.is_about_earlier_runs || has_repair_step(&present, table) {
             return present;
         }
 
         let insight = CauseInsight::for_finding(&present, table);
-        if let Some(named) = &self.named
-            && CauseInsight::for_finding(&named.finding, table) > insight
-            && !named.is_over(sample)
+        if let Some(paged) = &self.paged_cause
+            && CauseInsight::for_finding(&paged.finding, table) > insight
+            && !paged.is_over(sample)
         {
-            return with_wording(named.recall(&present, table, sample.at), &present);
+            return with_wording(paged.recalled_finding(&present, table, sample.at), &present);
         }
 
         if present.page {
-            self.named = PagedCause::from_finding(&present, sample, table);
+            self.paged_cause = PagedCause::from_finding(&present, sample, table);
         }
         present
     }
@@ -167,7 +173,7 @@ impl OutageCause {
 
 /// Whether a finding of `rule` may be reworded to fit the outage. That excludes the operator's own rules, OPERATOR
 /// rules, and rules for an `even_if_healthy` error, which passing probes do not disprove.
-fn depends_on_outage(table: &RuleTable, rule: &Rule) -> bool {
+fn may_reword_for_outage(table: &RuleTable, rule: &Rule) -> bool {
     let is_unprobed = rule.when.fatal.as_ref().is_some_and(|pattern| pattern.even_if_healthy);
     table.is_built_in(&rule.name) && !is_unprobed && rule.class != Some(FaultClass::Operator)
 }
@@ -183,20 +189,20 @@ fn describe_vetoed_repair(repair: &Finding, veto: &Finding) -> Finding {
     Finding { says, ..veto.clone() }
 }
 
-/// Combines the rule name and texts of `words` with the class, repair and page of `response`.
-fn with_wording(words: Finding, response: &Finding) -> Finding {
+/// Combines the rule name and texts of `wording` with the class, repair and page of `response`.
+fn with_wording(wording: Finding, response: &Finding) -> Finding {
     // In other classes, the reason also selects the response.
-    let are_environment = [&words, response].iter().all(|finding| finding.class == Some(FaultClass::Environment));
+    let are_environment = [&wording, response].iter().all(|finding| finding.class == Some(FaultClass::Environment));
 
     Finding {
-        row: words.row,
-        says: words.says,
-        detail: words.detail,
-        log_line: words.log_line,
-        fault_name: words.fault_name,
-        has_hint: words.has_hint,
-        is_explained: words.is_explained,
-        reason: if are_environment { words.reason } else { response.reason },
+        row: wording.row,
+        says: wording.says,
+        detail: wording.detail,
+        log_line: wording.log_line,
+        fault_name: wording.fault_name,
+        has_cause_from_log: wording.has_cause_from_log,
+        is_explained: wording.is_explained,
+        reason: if are_environment { wording.reason } else { response.reason },
         ..response.clone()
     }
 }

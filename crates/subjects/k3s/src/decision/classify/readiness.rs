@@ -6,11 +6,11 @@ use crate::settings::rules::words::EndpointWord;
 use zeta_bft_core::protocol::evidence::{Reason, UnitState, Verdict};
 
 const RULE: &str = "answers-readiness-unknown";
-const SAYS: &str = "k3s is running, but the agents' credential fails, so its readiness is unknown.";
+const READINESS_UNKNOWN_TEXT: &str = "k3s is running, but the agents' credential fails, so its readiness is unknown.";
 
 /// The finding that k3s is up but its readiness is unknown. Returns `None` if the rules have found a fault, so that
 /// `by_rules` stands.
-pub(crate) fn unverified_finding(by_rules: &Finding, sample: &Sample, unit: &UnitState) -> Option<Finding> {
+pub(crate) fn readiness_unknown_finding(by_rules: &Finding, sample: &Sample, unit: &UnitState) -> Option<Finding> {
     // No rule matches a running k3s whose only trouble is that it cannot be probed.
     let is_unprobed = by_rules.row == NO_RULE
         && matches!(by_rules.withheld, Some(Withheld::Doubt(_)))
@@ -23,7 +23,11 @@ pub(crate) fn unverified_finding(by_rules: &Finding, sample: &Sample, unit: &Uni
 
     Some(Finding {
         row: RULE.to_owned(),
-        says: if by_rules.page { format!("{SAYS} {}", by_rules.says) } else { SAYS.to_owned() },
+        says: if by_rules.page {
+            format!("{READINESS_UNKNOWN_TEXT} {}", by_rules.says)
+        } else {
+            READINESS_UNKNOWN_TEXT.to_owned()
+        },
         verdict: Verdict::Up,
         class: None,
         reason: Reason::CannotSee,

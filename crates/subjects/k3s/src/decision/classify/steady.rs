@@ -19,43 +19,55 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 #[derive(Debug)]
 pub(crate) struct CrashLoopCause {
     /// How long a run may take to fail again.
-    patience: Duration,
+    max_time_to_next_exit: Duration,
     last_exit: Option<(Finding, Timestamp)>,
     /// The signature of the first new fatal line since `last_exit`.
-    new_fatal: Option<String>,
+    unrepeated_fatal: Option<String>,
     /// A run that has exited without a fatal line. A later exit that has a fatal line clears this.
-    silent_run: Option<Incarnation>,
+    run_without_fatal: Option<Incarnation>,
 }
 
 impl CrashLoopCause {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { patience: grace.max(COLLECTOR_WAIT), last_exit: None, new_fatal: None, silent_run: None }
+        Self {
+            max_time_to_next_exit: grace.max(COLLECTOR_WAIT),
+            last_exit: None,
+            unrepeated_fatal: None,
+            run_without_fatal: None,
+        }
     }
 
     /// Forgets the last exit. Call this when the crash loop is broken.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn forget_last_exit(&mut self) {
         self.last_exit = None;
     }
 
-    /// The finding to show and to sign in place of `finding`. `is_outdated` says that its sample was taken before the
-    /// unit entered its present state.
-    pub(crate) fn finding_to_show(&mut self, now: Timestamp, finding: &Finding, is_outdated: bool) -> Finding {
-        let is_inconclusive = is_outdated
-            || (finding.verdict == Verdict::Unknown && !finding.page && !finding.ended)
+    /// The finding to show and to sign. That is `finding` if it is conclusive, and it is then remembered if it pages
+    /// about an exit. Otherwise it is the finding of a recent exit, without its repair. `is_sample_outdated` says that
+    /// the sample was taken before the unit entered its present state.
+    pub(crate) fn finding_to_show(&mut self, now: Timestamp, finding: &Finding, is_sample_outdated: bool) -> Finding {
+        let is_inconclusive = is_sample_outdated
+            || (finding.verdict == Verdict::Unknown && !finding.page && !finding.has_exited)
             || self.awaits_repeat(finding);
         if !is_inconclusive || finding.class == Some(FaultClass::Operator) {
-            self.last_exit = finding.explains_exit().then(|| (finding.clone(), now));
-            self.new_fatal = None;
-            if finding.ended {
-                self.silent_run = finding.silent_run;
+            self.last_exit = finding.pages_about_exit().then(|| (finding.clone(), now));
+            self.unrepeated_fatal = None;
+            if finding.has_exited {
+                self.run_without_fatal = finding.run_without_fatal;
             }
             return finding.clone();
         }
 
         match &self.last_exit {
-            Some((exit, at)) if now < *at + self.patience => {
+            Some((exit, at)) if now < *at + self.max_time_to_next_exit => {
                 let reason = if exit.act == RuleAction::CopyAside { Reason::Datastore } else { exit.reason };
-                Finding { act: RuleAction::None, reason, ended: false, is_inherited: true, ..exit.clone() }
+                Finding {
+                    act: RuleAction::None,
+                    reason,
+                    has_exited: false,
+                    is_about_earlier_runs: true,
+                    ..exit.clone()
+                }
             }
             _ => finding.clone(),
         }
@@ -65,20 +77,20 @@ impl CrashLoopCause {
     /// run is delayed, and this remembers which, because every exit may log a different line.
     fn awaits_repeat(&mut self, finding: &Finding) -> bool {
         let Some((exit, _)) = &self.last_exit else { return false };
-        if let Some(run) = finding.silent_run {
-            return exit.silent_run.is_none() && *self.silent_run.get_or_insert(run) == run;
+        if let Some(run) = finding.run_without_fatal {
+            return exit.run_without_fatal.is_none() && *self.run_without_fatal.get_or_insert(run) == run;
         }
 
-        let Some(line) = &finding.new_fatal else { return false };
-        let has_changed = exit.new_fatal.is_none() && exit.fault_name.as_ref() != Some(line);
-        has_changed && self.new_fatal.get_or_insert_with(|| line.clone()) == line
+        let Some(line) = &finding.unrepeated_fatal else { return false };
+        let has_changed = exit.unrepeated_fatal.is_none() && exit.fault_name.as_ref() != Some(line);
+        has_changed && self.unrepeated_fatal.get_or_insert_with(|| line.clone()) == line
     }
 }
 
 impl Finding {
     /// Whether this finding pages about an exit of k3s, in a class that has no repair.
-    fn explains_exit(&self) -> bool {
+    fn pages_about_exit(&self) -> bool {
         let only_pages = self.page && matches!(self.class, Some(FaultClass::Environment | FaultClass::Unknown));
-        only_pages && (self.ended || self.is_inherited)
+        only_pages && (self.has_exited || self.is_about_earlier_runs)
     }
 }

@@ -176,5 +176,5 @@ fn an_external_datastore_is_a_suspect_unless_another_cause_is_known() {
         assert!(finding.says.starts_with(&symptom), "{finding}");
         assert_eq!(finding.says.contains("external datastore at db:2379"), is_suspect, "{finding}");
     }
-    assert!(SUSPECTING_RULES.iter().all(|name| RuleTable::built_in().row(name).is_some()));
+    assert!(DATASTORE_SUSPECT_RULES.iter().all(|name| RuleTable::built_in().row(name).is_some()));
 }

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId};
 
 /// The collector reports only the newest fatal line, so few need to be remembered.
-const MAX_OUTDATED: usize = 4;
+const MAX_OUTDATED_RUNS: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CrashLoopRuns {
@@ -18,7 +18,7 @@ pub(super) struct CrashLoopRuns {
     /// The last run that systemd did not start by itself.
     first_run: Option<Incarnation>,
     /// The runs from before the current series, newest last.
-    outdated: VecDeque<InvocationId>,
+    outdated_runs: VecDeque<InvocationId>,
 }
 
 impl CrashLoopRuns {
@@ -26,7 +26,8 @@ impl CrashLoopRuns {
         self.current.map(|(run, _)| run)
     }
 
-    /// Follows the unit. Returns whether it has a new run that systemd did not start by itself.
+    /// Records the unit's current run. Returns true if it is new and systemd did not start it by itself; the previous
+    /// run's fatal line is then outdated.
     pub(super) fn follow_unit(&mut self, unit: &UnitState) -> bool {
         if self.current_run() == Some(unit.incarnation) {
             return false;
@@ -46,23 +47,23 @@ impl CrashLoopRuns {
     }
 
     /// Whether `run` began the current series, because systemd did not start it by itself.
-    pub(super) fn is_first_run(&self, run: Option<Incarnation>) -> bool {
+    pub(super) fn is_manually_started(&self, run: Option<Incarnation>) -> bool {
         run.is_some() && run == self.first_run
     }
 
     /// Records that the fatal line of `run` no longer explains k3s's state.
     pub(super) fn mark_outdated(&mut self, run: InvocationId) {
-        if self.outdated.contains(&run) {
+        if self.outdated_runs.contains(&run) {
             return;
         }
-        if self.outdated.len() == MAX_OUTDATED {
-            self.outdated.pop_front();
+        if self.outdated_runs.len() == MAX_OUTDATED_RUNS {
+            self.outdated_runs.pop_front();
         }
-        self.outdated.push_back(run);
+        self.outdated_runs.push_back(run);
     }
 
     /// Whether `fatal`, which an earlier run logged, is from the same crash loop as `run`.
     pub(super) fn is_same_loop(&self, fatal: &Fatal, run: Incarnation) -> bool {
-        !self.is_first_run(Some(run)) && !self.outdated.contains(&fatal.run)
+        !self.is_manually_started(Some(run)) && !self.outdated_runs.contains(&fatal.run)
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::collector::report::containerd::{ContainerdFacts, ContainerdState};
 use crate::decision::classify::tests::bench::{decide, unit, well};
-use crate::decision::{Decider, Decision};
+use crate::decision::{Decision, K3sDecider};
 use crate::diagnose::input;
 use crate::settings::NodeRole;
 use crate::settings::rules::words::UnitWord;
@@ -36,8 +36,10 @@ impl Case {
 
     /// Decides on a sample every 5 s for 14 min.
     fn decisions(&self, sample_at: impl Fn(u64) -> Sample) -> impl Iterator<Item = (u64, Decision)> {
-        let mut decider =
-            Decider::new(&self.config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: self.has_fleet });
+        let mut decider = K3sDecider::new(
+            &self.config,
+            TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: self.has_fleet },
+        );
         let Self { restartable, restores_cni_file, word, .. } = *self;
         let prospects = RestartProspects { restartable, restores_cni_file, own_address: Some([127, 0, 0, 1].into()) };
 
@@ -52,7 +54,7 @@ impl Case {
 
     /// The first second at which a restart is asked for, and the rule.
     fn restart(&self, sample_at: impl Fn(u64) -> Sample) -> Option<(u64, String)> {
-        let asking = self.decisions(sample_at).find(|(_, it)| it.reading.class == Some(FaultClass::Broken));
+        let asking = self.decisions(sample_at).find(|(_, it)| it.reading_to_sign.class == Some(FaultClass::Broken));
         asking.map(|(second, decision)| (second, decision.finding.row))
     }
 
@@ -149,8 +151,10 @@ fn a_restart_that_helped_is_not_the_plan_for_a_later_start() {
 
 #[test]
 fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_period() {
-    let mut decider =
-        Decider::new(&Case::of(SOLE).config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let mut decider = K3sDecider::new(
+        &Case::of(SOLE).config,
+        TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: false },
+    );
 
     let samples =
         [(0, well(), Ok(SOLE)), (200, well(), Err(RestartObjection::NoNetwork)), (205, not_ready(), Ok(SOLE))];
@@ -164,8 +168,10 @@ fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_per
 
 #[test]
 fn the_job_of_a_requested_restart_does_not_block_its_plan() {
-    let mut decider =
-        Decider::new(&Case::of(SOLE).config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let mut decider = K3sDecider::new(
+        &Case::of(SOLE).config,
+        TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: false },
+    );
     let prospects = RestartProspects { restartable: Ok(SOLE), restores_cni_file: true, own_address: None };
 
     let plans = [(0, false), (5, false), (120, false), (121, true)].map(|(second, job_pending)| {

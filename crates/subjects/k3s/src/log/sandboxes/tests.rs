@@ -8,7 +8,7 @@ use proptest::prelude::*;
 const HEADER: &str = "E0102 03:04:05.678901 1 kuberuntime_manager.go:790]";
 
 fn failed(error: &str, pod: &str) -> String {
-    format!("{HEADER} {MESSAGE:?} err={error:?} pod={pod:?}")
+    format!("{HEADER} {SANDBOX_FAILURE_MESSAGE:?} err={error:?} pod={pod:?}")
 }
 
 fn watching() -> PodSettings {
@@ -27,7 +27,9 @@ fn each_format_gives_one_attempt_with_its_error_and_its_pod() {
     let old = r#"E0623 18:33:35.148415   32141 kuberuntime_manager.go:790] "CreatePodSandbox for pod failed" err="open /etc/resolv.conf: no such file or directory" pod="kube-system/kube-scheduler-10-6-150-51""#;
     let json = r#"{"ts":1,"msg":"CreatePodSandbox for pod failed","pod":{"name":"dns","namespace":"kube-system"},"err":"no IP"}"#;
     let padded = format!("rpc error: code = Unknown desc = no network for sandbox {:?}: no IP", "d6".repeat(32));
-    let several = format!("{HEADER} {MESSAGE:?} err=<\n\tno shim:\n\ttoo many open files\n > pod=\"kube-system/dns\"");
+    let several = format!(
+        "{HEADER} {SANDBOX_FAILURE_MESSAGE:?} err=<\n\tno shim:\n\ttoo many open files\n > pod=\"kube-system/dns\""
+    );
 
     for (log, error) in [
         (old, "open /etc/resolv.conf: no such file or directory"),
@@ -83,7 +85,7 @@ fn the_count_outlasts_a_restart_of_k3s_and_ends_after_ten_quiet_minutes() {
 proptest! {
     #[test]
     fn any_fields_give_one_short_line(fields in r#"( err=| pod="|kube-system/|a/b"|[<>"\\/ ]|\PC{0,40}){0,30}"#) {
-        let error = read(watching(), &format!("{HEADER} {MESSAGE:?}{fields}")).and_then(|found| found.error);
+        let error = read(watching(), &format!("{HEADER} {SANDBOX_FAILURE_MESSAGE:?}{fields}")).and_then(|found| found.error);
         prop_assert!(error.is_none_or(|error| error.chars().count() <= MAX_LINE && !error.contains(char::is_control)));
     }
 }

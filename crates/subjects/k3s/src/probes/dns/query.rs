@@ -48,19 +48,21 @@ pub(super) async fn resolve_once(server: SocketAddr, name: &str) -> Result<(), D
     let id = clock::now().as_nanos() as u16;
     // kube-proxy's REJECT fails the send as a DROP does. Only the ICMP error that follows tells them apart.
     let sent = socket.send(&encode_query(id, name, if server.is_ipv4() { TYPE_A } else { TYPE_AAAA })).await;
-    let without_response = match sent {
+    let failure_if_silent = match sent {
         Ok(_) => DnsFailure::TimedOut,
         Err(error) => DnsFailure::from(error),
     };
 
-    tokio::time::timeout(RESPONSE_TIMEOUT, receive_response(&socket, id)).await.unwrap_or(Err(without_response))
+    tokio::time::timeout(RESPONSE_TIMEOUT, receive_response(&socket, id)).await.unwrap_or(Err(failure_if_silent))
 }
 
+/// Encodes a DNS query with one question: the header, `name` as length-prefixed labels, the record type and the class.
 fn encode_query(id: u16, name: &str, record_type: u8) -> Vec<u8> {
     let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
     id.to_be_bytes().into_iter().chain(ONE_QUESTION).chain(labels).chain([0, 0, record_type, 0, CLASS_IN]).collect()
 }
 
+/// Waits for the response to the query `id`, and ignores any other packet. Fails if it has no address.
 async fn receive_response(socket: &UdpSocket, id: u16) -> Result<(), DnsFailure> {
     let mut header = [0; HEADER_BYTES];
     loop {
@@ -74,6 +76,7 @@ async fn receive_response(socket: &UdpSocket, id: u16) -> Result<(), DnsFailure>
 /// Checks that the DNS response in `packet` has an answer. Returns `None` if it is not the response to the query `id`.
 pub fn parse_response(id: u16, packet: &[u8]) -> Option<Result<(), DnsFailure>> {
     let header = packet.first_chunk::<HEADER_BYTES>()?;
+    // The header has the id in bytes 0 and 1, the response flag in 2, the code in 3, and the answer count in 6 and 7.
     let is_response = header[..2] == id.to_be_bytes() && header[2] & 0x80 != 0;
     if !is_response {
         return None;

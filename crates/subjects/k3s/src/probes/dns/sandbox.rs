@@ -13,21 +13,22 @@ use std::time::Duration;
 use zeta_bft_host::files;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_BODY: usize = 64 * 1024;
+const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// The value of `IPAddressAllow=`: the pod network and the DNS address. systemd's filter sees CoreDNS's own address in
 /// the packets that leave, and that may be any pod's.
 pub async fn ip_allow_list(setup: &K3sSetup) -> Option<String> {
-    let dns = ClusterDns::discover(Path::new("/"), &setup.data_dir, &setup.kubelet_arguments)?.address;
+    let dns_address = ClusterDns::discover(Path::new("/"), &setup.data_dir, &setup.kubelet_arguments)?.address;
     let networks = match read_flannel_networks(&setup.data_dir) {
         Some(networks) => networks,
         None => ask_server_for_networks(setup).await?,
     };
 
     // k3s writes a prefix length of 0 for an unused IP family.
-    let (first, length) =
-        networks.into_iter().find(|(first, length)| first.is_ipv4() == dns.is_ipv4() && *length > 0)?;
-    Some(format!("{first}/{length} {dns}"))
+    let (network, prefix_length) = networks
+        .into_iter()
+        .find(|(network, prefix_length)| network.is_ipv4() == dns_address.is_ipv4() && *prefix_length > 0)?;
+    Some(format!("{network}/{prefix_length} {dns_address}"))
 }
 
 /// Reads the pod networks from flannel's configuration, each as its first address and prefix length.
@@ -42,7 +43,8 @@ fn read_flannel_networks(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
     Some(["Network", "IPv6Network"].into_iter().filter_map(network).collect())
 }
 
-/// Asks a server for its `cluster-cidr`, as k3s does when it starts.
+/// Asks a server for its `cluster-cidr`, as k3s does when it starts. Returns each pod network as its first address and
+/// prefix length.
 async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<(IpAddr, u32)>> {
     let file = |name: &str| setup.data_dir.join("agent").join(name);
     let credential =
@@ -50,7 +52,7 @@ async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<(IpAddr, u32)>>
     let settings = K3sSettings { credential, ..K3sSettings::with_data(setup.role(), &setup.data_dir) };
     let identity = IdentityLoader::new(&settings).refresh().ok()?;
 
-    let request = GetRequest { path: "/v1-k3s/config", keep: MAX_BODY, limit: TIMEOUT };
+    let request = GetRequest { path: "/v1-k3s/config", max_body_bytes: MAX_BODY_BYTES, timeout: TIMEOUT };
     let response = Endpoint::new(setup.api, None, TIMEOUT).get(Some(&identity), request).await.ok()?;
     let config: Value = serde_json::from_slice(&response.body).ok()?;
 

@@ -30,7 +30,11 @@ pub(super) struct LostAddresses {
 
 /// Updates `held`, and returns the Node's addresses that the host lacks now. An address that the pods need counts only
 /// if the host had it earlier in this `run`.
-pub(super) fn find_lost(facts: &PodNetworkFacts, run: Incarnation, held: &mut Option<HeldAddresses>) -> LostAddresses {
+pub(super) fn find_lost_addresses(
+    facts: &PodNetworkFacts,
+    run: Incarnation,
+    held: &mut Option<HeldAddresses>,
+) -> LostAddresses {
     let run = run.invocation.to_string();
     held.take_if(|held| held.run != run);
     let Some(on_host) = &facts.host_addresses else { return LostAddresses::default() };
@@ -41,9 +45,10 @@ pub(super) fn find_lost(facts: &PodNetworkFacts, run: Incarnation, held: &mut Op
         addresses.extend(node.internal_ips.iter().filter(|address| on_host.contains(address)));
     }
 
-    let needed = addresses.iter().copied().find(|address| is_gone(*address, on_host) && !is_spare(*address, facts));
+    let needed =
+        addresses.iter().copied().find(|address| is_gone_from_host(*address, on_host) && !is_spare(*address, facts));
     let listed = facts.node.iter().flat_map(|node| &node.internal_ips).copied();
-    let spare = listed.filter(|address| is_spare(*address, facts) && is_gone(*address, on_host)).collect();
+    let spare = listed.filter(|address| is_spare(*address, facts) && is_gone_from_host(*address, on_host)).collect();
 
     *held = (!addresses.is_empty()).then_some(HeldAddresses { run, addresses });
     LostAddresses { needed, spare }
@@ -52,12 +57,12 @@ pub(super) fn find_lost(facts: &PodNetworkFacts, run: Incarnation, held: &mut Op
 /// Whether the host lacks an address that k3s's options name.
 pub(super) fn lacks_named_address(facts: &PodNetworkFacts) -> bool {
     let (Some(named), Some(on_host)) = (&facts.named_addresses, &facts.host_addresses) else { return false };
-    named.iter().any(|address| !address.is_unspecified() && is_gone(*address, on_host))
+    named.iter().any(|address| !address.is_unspecified() && is_gone_from_host(*address, on_host))
 }
 
 /// Whether the host no longer has `address`. The kernel is asked too, because `on_host` leaves out an address that has
 /// moved to a bridge with a name like Docker's.
-fn is_gone(address: IpAddr, on_host: &BTreeSet<IpAddr>) -> bool {
+fn is_gone_from_host(address: IpAddr, on_host: &BTreeSet<IpAddr>) -> bool {
     !on_host.contains(&address) && source_address(address) != Some(address)
 }
 

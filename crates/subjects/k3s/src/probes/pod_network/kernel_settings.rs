@@ -57,6 +57,7 @@ pub(super) struct KernelSettingsHistory {
 }
 
 impl KernelSettingsHistory {
+    /// Checks each sysctl that flannel's IP families need, and returns a fault for each that is off.
     pub(super) fn find_faults(&mut self, root: &Path, flannel: &FlannelSetup, run: Incarnation) -> Vec<HostFault> {
         let is_needed = |setting: &&KernelSetting| {
             if setting.is_for_ipv6 { flannel.has_ipv6_network } else { flannel.has_ipv4_network }
@@ -82,12 +83,12 @@ impl KernelSettingsHistory {
             Err(_) => return None,
         };
 
-        let was_right = self.were_right.contains(name);
-        if module.is_some() && !was_right {
+        let was_seen_on = self.were_right.contains(name);
+        if module.is_some() && !was_seen_on {
             return None;
         }
 
-        if was_right {
+        if was_seen_on {
             let first_lost_in = self.lost_in.entry(name.to_owned()).or_insert_with(|| run.clone());
             if *first_lost_in != run {
                 evidence.push_str(" again after a restart of k3s, so something keeps changing it");

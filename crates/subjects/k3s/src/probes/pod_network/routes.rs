@@ -39,23 +39,23 @@ impl RouteWatch {
         run: Incarnation,
         dns: Option<&DnsReading>,
     ) -> Option<HostFault> {
-        let tables = root.join("proc/self/net");
+        let proc_net = root.join("proc/self/net");
         let link = flannel.links.first()?;
 
         if self.run.replace(run) != Some(run) {
             self.routed_peer = None;
         }
         if self.is_worker && self.routed_peer.is_none() {
-            self.routed_peer = networks_routed_through(&tables, link)?.pop_first();
+            self.routed_peer = networks_routed_through(&proc_net, link)?.pop_first();
         }
 
         let dns = dns.filter(|dns| dns.result != Some(Ok(())))?;
-        self.has_route = !networks_routed_through(&tables, link)?.is_empty();
+        self.has_route = !networks_routed_through(&proc_net, link)?.is_empty();
         if !dns.may_time_out() {
             return None;
         }
 
-        let subnet = match unrouted_neighbour(&tables, link) {
+        let subnet = match unrouted_neighbour(&proc_net, link) {
             Some(subnet) => subnet,
             None if self.has_route => return None,
             None => self.routed_peer?,
@@ -64,6 +64,7 @@ impl RouteWatch {
         Some(HostFault { is_restored_by_start: true, ..HostFault::new("flannel-routes-lost", evidence, FAULT_WAIT) })
     }
 
+    /// Whether the cluster is known to have another node: this is a worker, or flannel has a route to one.
     pub(super) const fn has_peers(&self) -> bool {
         self.is_worker || self.has_route
     }

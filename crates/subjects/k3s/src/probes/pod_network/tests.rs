@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::collector::report::RestartFacts;
-use crate::decision::Decider;
+use crate::decision::K3sDecider;
 use crate::decision::classify::tests::bench::{decide, unit, well};
 use crate::decision::restart_trial::TrialRestartPolicy;
 use crate::log::{ErrorLine, RunLog};
@@ -56,7 +56,7 @@ impl Node {
                 named_addresses: Some(Vec::new()),
                 takes_any_address: true,
             },
-            dns: DnsReading { dns, result: Some(Ok(())), has_ever_passed: true },
+            dns: DnsReading { query: dns, result: Some(Ok(())), has_ever_passed: true },
             settings: BTreeMap::new(),
             links: vec![("veth1", Some("cni0")), ("veth-of-another-program", None)],
             has_route: true,
@@ -158,7 +158,8 @@ fn outcome(fault: impl Fn(&mut Node, u64)) -> String {
 fn outcome_from(healthy: fn() -> Node, fault: impl Fn(&mut Node, u64)) -> String {
     let config = K3sConfig::new(NodeRole::Agent);
     let mut watcher = Watcher::new(healthy().is_worker);
-    let mut decider = Decider::new(&config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let mut decider =
+        K3sDecider::new(&config, TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: false });
     let restartable = Ok(RestartFacts { has_peers: false, is_server: false });
     let prospects = RestartProspects { restartable, restores_cni_file: false, own_address: None };
     let mut last = String::new();
@@ -172,7 +173,7 @@ fn outcome_from(healthy: fn() -> Node, fault: impl Fn(&mut Node, u64)) -> String
         watcher.probe(&mut node);
 
         let decision = decide(&mut decider, &node.sample, &unit(UnitWord::Active), prospects);
-        if decision.reading.class == Some(FaultClass::Broken) {
+        if decision.reading_to_sign.class == Some(FaultClass::Broken) {
             return format!("{} restarts after {} s", decision.finding.row, second - FAULT_AT);
         }
         last = decision.finding.row + if decision.finding.page { " pages" } else { "" };

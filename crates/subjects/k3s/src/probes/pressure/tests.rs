@@ -11,7 +11,7 @@ fn watch(seconds: u64, free: impl Fn(u64) -> u64) -> Vec<(u64, ResourceLevel)> {
     let sample = |second| {
         let usage = ResourceUsage {
             place: "/".into(),
-            resource: DiskResource::Bytes,
+            resource: EvictionResource::Bytes,
             free: free(second),
             capacity: 380 * GIB,
             threshold: 19 * GIB,
@@ -87,7 +87,7 @@ fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec
         let setting = setting.into();
         let usage = ResourceUsage {
             place,
-            resource: DiskResource::Memory,
+            resource: EvictionResource::Memory,
             free: free(second),
             capacity: 16 * GIB,
             threshold,

@@ -24,7 +24,8 @@ impl HostFault {
         Self { rule, evidence, wait, lasted: Duration::ZERO, is_restored_by_start: false, cuts_off_worker: false }
     }
 
-    pub(crate) fn is_brief(&self) -> bool {
+    /// Whether the fault has not yet lasted long enough for a page or a restart.
+    pub(crate) fn is_too_recent(&self) -> bool {
         self.lasted < self.wait
     }
 }

@@ -16,7 +16,7 @@ pub enum ClusterSplit {
 }
 
 impl ClusterSplit {
-    pub(crate) const fn is_younger(&self) -> bool {
+    pub(crate) const fn is_in_younger_cluster(&self) -> bool {
         matches!(self, Self::Younger { .. })
     }
 }

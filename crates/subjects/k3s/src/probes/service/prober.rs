@@ -18,24 +18,25 @@ use tokio::sync::watch;
 pub(crate) const SERVICE_PATH: &str = "/api/v1/namespaces/default/services?fieldSelector=metadata.name%3Dkubernetes";
 const ENDPOINTS_PATH: &str =
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?fieldSelector=metadata.name%3Dkubernetes";
-const MAX_BODY: usize = 64 * 1024;
+const MAX_BODY_BYTES: usize = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(15);
 /// The interval until the first answer, and from an undoubted failure until the next answer.
 const SHORT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Publishes a round at each interval. While all is well, a round is one connection to the cluster address.
+/// Probes the `kubernetes` Service for ever, and publishes each round on `rounds`. It uses the short interval until the
+/// API server is first ready, and while the Service fails.
 pub(crate) async fn run(target: watch::Receiver<Option<ApiTarget>>, rounds: watch::Sender<Option<ServiceRound>>) {
-    let mut known = None;
+    let mut cluster_address = None;
     let mut is_failing = false;
     loop {
-        let latest = target.borrow().clone().filter(|target| target.is_ready || known.is_some());
+        let usable_target = target.borrow().clone().filter(|target| target.is_ready || cluster_address.is_some());
         let mut is_urgent = true;
 
-        if let Some(ApiTarget { address, identity: Ok(identity), .. }) = latest {
-            let was_sure = rounds.borrow().as_ref().is_some_and(|round| round.doubt.is_none());
-            let round = probe_round(address, &identity, &mut known, was_sure).await;
-            let fails = round.answer.as_ref().is_some_and(|(_, answer)| !answer.answers());
+        if let Some(ApiTarget { address, identity: Ok(identity), .. }) = usable_target {
+            let was_free_of_doubt = rounds.borrow().as_ref().is_some_and(|round| round.doubt.is_none());
+            let round = probe_round(address, &identity, &mut cluster_address, was_free_of_doubt).await;
+            let fails = round.cluster_answer.as_ref().is_some_and(|(_, answer)| !answer.answers());
             is_failing = fails && (is_failing || round.doubt.is_none());
             is_urgent = is_failing;
             rounds.send_replace(Some(round));
@@ -44,34 +45,44 @@ pub(crate) async fn run(target: watch::Receiver<Option<ApiTarget>>, rounds: watc
     }
 }
 
-/// Probes the Service at its `known` cluster address. That is enough if it answers and the last round had no doubt
-/// (`was_sure`). Otherwise this looks up its addresses again, updates `known`, and probes each endpoint directly.
+/// Probes the Service at its known `cluster_address`. That is enough if it answers and the last round had no doubt.
+/// Otherwise this looks up its addresses again, updates `cluster_address`, and probes each endpoint directly.
 async fn probe_round(
     api: SocketAddr,
     identity: &Arc<TlsIdentity>,
-    known: &mut Option<SocketAddr>,
-    was_sure: bool,
+    cluster_address: &mut Option<SocketAddr>,
+    was_free_of_doubt: bool,
 ) -> ServiceRound {
     let has_cilium = !flannel::is_link_missing("cilium_host");
     let ask_service = async |address: Option<SocketAddr>| Some((address?, probe_address(address?, identity).await));
 
-    let mut answer = ask_service(*known).await;
-    if was_sure && answer.as_ref().is_some_and(|(_, answer)| answer.answers()) {
-        return ServiceRound { answer, doubt: None, has_cilium };
+    let mut answer = ask_service(*cluster_address).await;
+    if was_free_of_doubt && answer.as_ref().is_some_and(|(_, answer)| answer.answers()) {
+        return ServiceRound { cluster_answer: answer, doubt: None, has_cilium };
     }
 
     let addresses = match look_up_addresses(api, identity).await {
         Ok(addresses) => addresses,
-        Err(failure) => return ServiceRound { answer, doubt: Some(ServiceDoubt::Lookup(failure)), has_cilium },
+        Err(failure) => {
+            return ServiceRound {
+                cluster_answer: answer,
+                doubt: Some(ServiceDoubt::LookupFailed(failure)),
+                has_cilium,
+            };
+        }
     };
-    if *known != Some(addresses.cluster) {
-        *known = Some(addresses.cluster);
-        answer = ask_service(*known).await;
+    if *cluster_address != Some(addresses.cluster) {
+        *cluster_address = Some(addresses.cluster);
+        answer = ask_service(*cluster_address).await;
     }
 
     let answers = join_all(addresses.endpoints.iter().map(|endpoint| probe_address(*endpoint, identity))).await;
     let silent = answers.iter().position(|answer| !answer.answers()).map(|index| addresses.endpoints[index]);
-    ServiceRound { answer, doubt: silent.map(|endpoint| ServiceDoubt::Silent(endpoint, addresses)), has_cilium }
+    ServiceRound {
+        cluster_answer: answer,
+        doubt: silent.map(|endpoint| ServiceDoubt::EndpointSilent(endpoint, addresses)),
+        has_cilium,
+    }
 }
 
 /// Requests `/version` from `address`. Each probe needs a new connection, because the kernel keeps translating an open
@@ -83,7 +94,8 @@ async fn probe_address(address: SocketAddr, identity: &Arc<TlsIdentity>) -> Prob
 async fn look_up_addresses(api: SocketAddr, identity: &Arc<TlsIdentity>) -> Result<ServiceAddresses, Probe> {
     let api = Endpoint::new(api, None, TIMEOUT);
     let list = async |path| {
-        let response = api.get(Some(identity), GetRequest { path, keep: MAX_BODY, limit: TIMEOUT }).await?;
+        let response =
+            api.get(Some(identity), GetRequest { path, max_body_bytes: MAX_BODY_BYTES, timeout: TIMEOUT }).await?;
         if response.code != 200 {
             return Err(Probe::Status { code: response.code, said: String::new() });
         }

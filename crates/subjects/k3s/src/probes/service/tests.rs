@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::collector::report::RestartFacts;
-use crate::decision::Decider;
+use crate::decision::K3sDecider;
 use crate::decision::classify::tests::bench::{decide, unit, well};
 use crate::decision::restart_trial::TrialRestartPolicy;
 use crate::probes::sample::RestartProspects;
@@ -17,15 +17,15 @@ fn addresses() -> ServiceAddresses {
 }
 
 fn passing() -> ServiceRound {
-    ServiceRound { answer: Some((addresses().cluster, well().ping)), doubt: None, has_cilium: false }
+    ServiceRound { cluster_answer: Some((addresses().cluster, well().ping)), doubt: None, has_cilium: false }
 }
 
 fn failing() -> ServiceRound {
-    ServiceRound { answer: Some((addresses().cluster, Probe::TimedOut)), ..passing() }
+    ServiceRound { cluster_answer: Some((addresses().cluster, Probe::TimedOut)), ..passing() }
 }
 
 fn with_silent_endpoint() -> ServiceRound {
-    ServiceRound { doubt: Some(ServiceDoubt::Silent(addresses().endpoints[0], addresses())), ..failing() }
+    ServiceRound { doubt: Some(ServiceDoubt::EndpointSilent(addresses().endpoints[0], addresses())), ..failing() }
 }
 
 /// The first second of each event within 15 minutes.
@@ -40,7 +40,8 @@ struct Events {
 fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> ServiceRound) -> Events {
     let config = K3sConfig::new(NodeRole::Server);
     let state = unit(UnitWord::Active);
-    let mut decider = Decider::new(&config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let mut decider =
+        K3sDecider::new(&config, TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: false });
     let restartable = Ok(RestartFacts { has_peers: false, is_server: true });
     let prospects = RestartProspects { restartable, restores_cni_file: false, own_address: None };
     let mut monitor = ServiceMonitor::new(config.grace);
@@ -54,9 +55,9 @@ fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Se
 
         let decision = decide(&mut decider, &sample, &state, prospects);
         let finding = decision.finding;
-        assert_eq!(decision.reading.verdict == Verdict::Up, sample.service_outage.is_none(), "second {second}");
+        assert_eq!(decision.reading_to_sign.verdict == Verdict::Up, sample.service_outage.is_none(), "second {second}");
 
-        events.restart = events.restart.or((decision.reading.verdict == Verdict::Down).then_some(second));
+        events.restart = events.restart.or((decision.reading_to_sign.verdict == Verdict::Down).then_some(second));
         events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
         events.notice =
             events.notice.or(monitor.blind_spot_warning(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
@@ -195,7 +196,7 @@ fn the_addresses_are_known_only_with_every_endpoint() {
     };
 
     assert_eq!(prober::parse_addresses(&services, &slices(&["192.0.2.1"])), Some(addresses()));
-    assert_eq!(addresses().allow_list(), "10.43.0.1 192.0.2.1");
+    assert_eq!(addresses().ip_allow_list(), "10.43.0.1 192.0.2.1");
     assert_eq!(prober::parse_addresses(&services, &slices(&["192.0.2.1", "any"])), None);
     assert_eq!(prober::parse_addresses(&services, &slices(&[])), None);
 }

@@ -23,6 +23,6 @@ async fn only_a_verified_server_can_name_its_cluster() {
     observer.identity = place.identity();
 
     let round = observer.ask_peers().await.unwrap();
-    assert_eq!(round.own, Ok(ClusterIdentity { uid: "a-1".into(), founded_ms: 5000 }));
+    assert_eq!(round.own_cluster, Ok(ClusterIdentity { uid: "a-1".into(), founded_ms: 5000 }));
     assert_eq!(round.others, [(empty.address, Err(status(200, ""))), (stranger.address, Err(Probe::Stranger))]);
 }

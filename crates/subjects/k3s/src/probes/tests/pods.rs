@@ -34,10 +34,10 @@ async fn until_with(
     let (_targets, target) = watch::channel(Some(target));
     let persona = PersonaId::new("otto").unwrap();
     let subject = SubjectName::new("k3s").unwrap();
-    let board = WarningBoard::new(&Paths::below(place.dir.path()), &persona, &subject);
+    let board = WarningBoard::for_subject(&Paths::below(place.dir.path()), &persona, &subject);
     let (publish, mut reports) = watch::channel(PodReport::default());
     let settings = PodSettings { namespaces: vec!["apps".to_owned()], ..PodSettings::default() };
-    let watching = PodWatcher::new(settings, role, target, watch::channel(SandboxHealth::Quiet).1)
+    let watching = PodWatcher::new(settings, role, target, watch::channel(SandboxHealth::NoFailures).1)
         .run(board, |report| drop(publish.send_replace(report)));
     tokio::select! {
         () = watching => unreachable!("the watcher never ends"),

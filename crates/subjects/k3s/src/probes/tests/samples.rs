@@ -3,7 +3,9 @@
 use super::server::{Reply, Server, answer};
 use super::*;
 use crate::collector::files::FileFacts;
-use crate::collector::report::{CollectedFile, RootDetails, RootFacts, SeenRun, owned_by, publish, publish_details};
+use crate::collector::report::{
+    CollectedFile, RootDetails, RootFacts, SeenRun, publish, publish_details, with_owner_for_tests,
+};
 use crate::log::fatal::Fatal;
 use crate::probes::UnitRun;
 use crate::probes::supervisor::SupervisorProber;
@@ -50,7 +52,7 @@ struct Root {
 
 impl Root {
     fn observer(&self, place: &Place, config: Option<K3sConfig>) -> K3sObserver {
-        let report = owned_by(CollectedFile::new(self.published.clone(), self.subject.clone()), me());
+        let report = with_owner_for_tests(CollectedFile::new(self.published.clone(), self.subject.clone()), me());
         K3sObserver::start(place.settings.clone(), Some(report), config).unwrap()
     }
 
@@ -218,7 +220,7 @@ async fn the_wait_for_the_collector_ends_even_in_a_crash_loop_and_starts_again_o
     observer.take_sample(|| ended(1)).await;
     assert!(observer.is_behind());
 
-    observer.lags_since = observer.lags_since.map(|since| since - crate::probes::COLLECTOR_WAIT);
+    observer.report_lags_since = observer.report_lags_since.map(|since| since - crate::probes::COLLECTOR_WAIT);
     observer.take_sample(|| Some(run(2))).await;
     observer.take_sample(|| ended(2)).await;
     assert!(!observer.is_behind());

@@ -11,6 +11,7 @@ use std::path::Path;
 /// containerd keeps each pod's `resolv.conf` below this directory, in k3s's data directory.
 const SANDBOXES_DIR: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
 
+/// The address of the cluster's DNS server, and the name to ask it for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterDns {
     pub(crate) address: IpAddr,
@@ -23,7 +24,7 @@ impl ClusterDns {
     pub(crate) fn discover(root: &Path, data_dir: &Path, arguments: &KubeletArguments) -> Option<Self> {
         let root = FileSystemRoot(root);
         let directory = data_dir.join(drop_ins::KUBELET_DIR);
-        if !root.join(directory.join(drop_ins::K3S_DEFAULTS)).exists() {
+        if !root.join(directory.join(drop_ins::K3S_DEFAULTS_FILE)).exists() {
             return Self::discover_from_pods(root, data_dir);
         }
 
@@ -51,6 +52,7 @@ impl ClusterDns {
         let mut settings = std::fs::read_dir(root.join(&directory)).ok()?.flatten().filter_map(|pod| {
             let text = root.read_text(directory.join(pod.file_name()).join("resolv.conf")).ok()??;
             let word = |key, index| text.lines().find_map(|line| line.strip_prefix(key)?.split(' ').nth(index));
+            // The second search domain is `svc.DOMAIN`.
             Self::parse(word("nameserver ", 0)?, word("search ", 1)?.strip_prefix("svc.")?)
         });
 
@@ -59,6 +61,7 @@ impl ClusterDns {
         all_agree.then_some(first)
     }
 
+    /// Builds the query from the server's `address` and the cluster's `domain`. `None` if either is invalid.
     fn parse(address: &str, domain: &str) -> Option<Self> {
         let name = format!("kubernetes.default.svc.{}", domain.trim_end_matches('.').to_ascii_lowercase());
         let is_valid = is_node_name(&name) && name.split('.').all(|label| (1..64).contains(&label.len()));
@@ -77,7 +80,8 @@ mod tests {
     #[test]
     fn the_settings_are_those_that_pods_get() {
         let kubelet = |name, text: &str| (format!("{}/{name}", drop_ins::KUBELET_DIR), text.to_owned());
-        let defaults = || kubelet(drop_ins::K3S_DEFAULTS, "clusterDNS:\n- 10.96.0.10\n- fd00::a\nclusterDomain: k8s\n");
+        let defaults =
+            || kubelet(drop_ins::K3S_DEFAULTS_FILE, "clusterDNS:\n- 10.96.0.10\n- fd00::a\nclusterDomain: k8s\n");
         let pod = |id, search| {
             (format!("{SANDBOXES_DIR}/{id}/resolv.conf"), format!("search {search}\nnameserver fd00::a\n"))
         };

@@ -8,12 +8,14 @@ use super::{DiscoveryError, FileSystemRoot};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+/// One flag, configuration key or environment variable of a service.
 pub struct ServiceSetting {
     pub name: String,
     /// Lowest priority first.
     pub values: Vec<String>,
 }
 
+/// Everything that configures a service.
 #[derive(Default)]
 pub struct EffectiveSettings {
     pub program: Option<String>,
@@ -28,49 +30,50 @@ pub struct EffectiveSettings {
 }
 
 /// Reads the flags, environment and configuration files of `unit`. After an error, it records the error and reads on.
-/// `k3s_data` is the data directory if `unit` runs k3s.
-pub fn read_effective_settings(root: &Path, unit: &str, k3s_data: Option<&Path>) -> EffectiveSettings {
+/// `k3s_data_dir` is the data directory if `unit` runs k3s.
+pub fn read_effective_settings(root: &Path, unit: &str, k3s_data_dir: Option<&Path>) -> EffectiveSettings {
     let service = match ServiceDefinition::load(FileSystemRoot(root), unit) {
         Ok(service) => service,
         Err(error) => return EffectiveSettings { errors: vec![error], ..EffectiveSettings::default() },
     };
 
-    let mut found = EffectiveSettings { program: service.program(), ..EffectiveSettings::default() };
+    let mut effective = EffectiveSettings { program: service.program(), ..EffectiveSettings::default() };
     let mut settings = BTreeMap::new();
-    let arguments = if k3s_data.is_some()
-        && let Some((_, arguments)) = service.k3s_arguments()
+    let arguments = if k3s_data_dir.is_some()
+        && let Some(command) = service.k3s_command()
     {
-        arguments
+        command.arguments
     } else {
         service.command()
     };
 
-    if let Some(data) = k3s_data {
+    if let Some(data) = k3s_data_dir {
         let files =
             config_path(&arguments, &service.environment).and_then(|path| config_files(FileSystemRoot(root), &path));
-        for path in found.or_record_error(files) {
-            let text = found.read_yaml(FileSystemRoot(root), &path);
+        for path in effective.or_record_error(files) {
+            let text = effective.read_yaml_and_record_pairs(FileSystemRoot(root), &path);
             let invalid = |InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
-            merge_yaml_entries(&mut settings, found.or_record_error(yaml::parse(&text).map_err(invalid)));
+            merge_yaml_entries(&mut settings, effective.or_record_error(yaml::parse(&text).map_err(invalid)));
         }
-        found.read_yaml(FileSystemRoot(root), REGISTRIES_FILE);
+        effective.read_yaml_and_record_pairs(FileSystemRoot(root), REGISTRIES_FILE);
         if let Some(start_inputs) = list_start_inputs(root, unit, data) {
-            found.files.extend(start_inputs.programs);
-            found.files.extend(start_inputs.files);
+            effective.files.extend(start_inputs.programs);
+            effective.files.extend(start_inputs.files);
         }
     } else {
-        let named = arguments.iter().filter_map(|word| word.rsplit('=').next()).filter(|word| word.starts_with('/'));
-        found.files.extend(named.chain(service.files.iter().map(String::as_str)).map(PathBuf::from));
+        let named_paths =
+            arguments.iter().filter_map(|word| word.rsplit('=').next()).filter(|word| word.starts_with('/'));
+        effective.files.extend(named_paths.chain(service.files.iter().map(String::as_str)).map(PathBuf::from));
     }
 
-    for (name, value) in parse_long_flags(&arguments, k3s_data.is_some()) {
+    for (name, value) in parse_long_flags(&arguments, k3s_data_dir.is_some()) {
         settings.entry(name.to_owned()).or_default().push(value.to_owned());
     }
-    found.settings.extend(settings.into_iter().map(|(name, values)| ServiceSetting { name, values }));
-    found
+    effective.settings.extend(settings.into_iter().map(|(name, values)| ServiceSetting { name, values }));
+    effective
         .environment
         .extend(service.environment.into_iter().map(|(name, value)| ServiceSetting { name, values: vec![value] }));
-    found
+    effective
 }
 
 impl EffectiveSettings {
@@ -86,7 +89,7 @@ impl EffectiveSettings {
     }
 
     /// Returns the text of a YAML file, and adds each of its `key: value` lines to `raw_pairs`.
-    fn read_yaml(&mut self, root: FileSystemRoot<'_>, path: &str) -> String {
+    fn read_yaml_and_record_pairs(&mut self, root: FileSystemRoot<'_>, path: &str) -> String {
         let text = self.or_record_error(root.read_yaml_text(path));
         for (name, value) in text.lines().filter_map(|line| line.split_once([':', '='])) {
             let value = value.split(" #").next().unwrap_or_default().trim().trim_matches(['"', '\'']);

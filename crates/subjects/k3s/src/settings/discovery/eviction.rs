@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use usage::{DiskResource, ResourceUsage};
+use usage::{EvictionResource, ResourceUsage};
 
 const KEPT_ARGUMENTS: [&str; 7] =
     ["cluster-dns", "cluster-domain", "config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
@@ -55,7 +55,7 @@ impl KubeletArguments {
 pub(crate) struct EvictionThreshold {
     /// For a disk resource, a directory on the file system that the threshold applies to.
     directory: PathBuf,
-    resource: DiskResource,
+    resource: EvictionResource,
     amount: ThresholdAmount,
     setting: String,
 }
@@ -105,16 +105,21 @@ fn merge_thresholds(thresholds: &mut BTreeMap<String, String>, section: YamlValu
     }
 }
 
-/// Reads the kubelet's eviction thresholds for the k3s that uses `data_dir`. `root` is `/`, except in tests.
+/// Reads the kubelet's eviction thresholds for the k3s that uses `data_dir`. `root` is `/`, except in tests. The
+/// kubelet's files override k3s's defaults, and its flags replace both.
 pub(crate) fn read_thresholds(
     root: &Path,
     data_dir: &Path,
     arguments: &KubeletArguments,
 ) -> Result<Vec<EvictionThreshold>, DiscoveryError> {
     let root = FileSystemRoot(root);
-    let managed = data_dir.join(drop_ins::KUBELET_DIR);
-    let is_managed = root.join(managed.join(drop_ins::K3S_DEFAULTS)).exists();
-    let files = if is_managed { drop_ins::list_kubelet_files(root, &managed) } else { arguments.config_files(root.0) };
+    let drop_in_directory = data_dir.join(drop_ins::KUBELET_DIR);
+    let has_k3s_drop_ins = root.join(drop_in_directory.join(drop_ins::K3S_DEFAULTS_FILE)).exists();
+    let files = if has_k3s_drop_ins {
+        drop_ins::list_kubelet_files(root, &drop_in_directory)
+    } else {
+        arguments.config_files(root.0)
+    };
 
     let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
     let mut hard = BTreeMap::from(defaults);
@@ -123,7 +128,7 @@ pub(crate) fn read_thresholds(
         for (key, section) in root.read_yaml(&path)? {
             match key.as_str() {
                 "evictionSoft" => merge_thresholds(&mut soft, section),
-                "evictionHard" if is_managed => merge_thresholds(&mut hard, section),
+                "evictionHard" if has_k3s_drop_ins => merge_thresholds(&mut hard, section),
                 _ => {}
             }
         }
@@ -136,7 +141,7 @@ pub(crate) fn read_thresholds(
         }
     }
 
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     for (signal, value) in hard.into_iter().chain(soft) {
         let directory = match signal.split_once('.') {
             Some(("nodefs", _)) => arguments.values("root-dir").last().unwrap_or("/var/lib/kubelet").into(),
@@ -145,17 +150,17 @@ pub(crate) fn read_thresholds(
             _ => continue,
         };
         let resource = match signal.split_once('.') {
-            Some(("memory", _)) => DiskResource::Memory,
-            Some(("pid", _)) => DiskResource::Pids,
-            Some((_, "available")) => DiskResource::Bytes,
-            Some((_, "inodesFree")) => DiskResource::Inodes,
+            Some(("memory", _)) => EvictionResource::Memory,
+            Some(("pid", _)) => EvictionResource::Pids,
+            Some((_, "available")) => EvictionResource::Bytes,
+            Some((_, "inodesFree")) => EvictionResource::Inodes,
             _ => continue,
         };
 
         // Skip 0% and 100%, because the kubelet treats both as a disabled threshold.
         if value != "0%" && value != "100%" {
             let amount = ThresholdAmount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;
-            found.push(EvictionThreshold {
+            parsed.push(EvictionThreshold {
                 directory: root.join(directory),
                 resource,
                 amount,
@@ -163,7 +168,7 @@ pub(crate) fn read_thresholds(
             });
         }
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 /// Measures free space and inodes against the kubelet's eviction thresholds. If several thresholds cover the same file
@@ -191,35 +196,37 @@ pub(crate) fn measure_disks(thresholds: &[EvictionThreshold]) -> Result<Vec<Reso
 /// it. Process IDs and the memory that the kernel can still allocate are measured even if no threshold is set.
 pub(crate) fn measure_host(root: &Path, thresholds: &[EvictionThreshold]) -> Vec<ResourceUsage> {
     let with_threshold = |usage: ResourceUsage| {
-        let own = thresholds.iter().filter(|threshold| threshold.resource == usage.resource);
-        let highest =
-            own.map(|threshold| (threshold.amount.for_capacity(usage.capacity), threshold.setting.clone())).max();
+        let for_resource = thresholds.iter().filter(|threshold| threshold.resource == usage.resource);
+        let highest = for_resource
+            .map(|threshold| (threshold.amount.for_capacity(usage.capacity), threshold.setting.clone()))
+            .max();
         let (threshold, setting) = highest.unwrap_or_default();
         ResourceUsage { threshold, setting, ..usage }
     };
 
-    let mut found = vec![host::measure_pids(root)];
-    if thresholds.iter().any(|threshold| threshold.resource == DiskResource::Memory) {
-        found.extend([host::measure_kubelet_memory(root), host::measure_pod_memory(root)]);
+    let mut usages = vec![host::measure_pids(root)];
+    if thresholds.iter().any(|threshold| threshold.resource == EvictionResource::Memory) {
+        usages.extend([host::measure_kubelet_memory(root), host::measure_pod_memory(root)]);
     }
-    found.into_iter().flatten().map(with_threshold).chain(host::measure_kernel_memory(root)).collect()
+    usages.into_iter().flatten().map(with_threshold).chain(host::measure_kernel_memory(root)).collect()
 }
 
 impl EvictionThreshold {
+    /// Measures the free bytes or inodes of the file system that holds this threshold's directory.
     fn measure(&self) -> io::Result<ResourceUsage> {
         let directory = std::fs::canonicalize(&self.directory)?;
         let device = std::fs::metadata(&directory)?.dev();
         let fs = rustix::fs::statvfs(&directory)?;
         let is_on_device = |path: &&Path| std::fs::metadata(path).is_ok_and(|found| found.dev() == device);
-        let place = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
+        let mount_point = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
 
         // Like the kubelet, do not count blocks that are reserved for root as free.
         let (free, capacity) = match self.resource {
-            DiskResource::Inodes => (fs.f_ffree, fs.f_files),
+            EvictionResource::Inodes => (fs.f_ffree, fs.f_files),
             _ => (fs.f_bavail.saturating_mul(fs.f_frsize), fs.f_blocks.saturating_mul(fs.f_frsize)),
         };
         Ok(ResourceUsage {
-            place: place.to_string_lossy().into_owned(),
+            place: mount_point.to_string_lossy().into_owned(),
             resource: self.resource,
             free,
             capacity,

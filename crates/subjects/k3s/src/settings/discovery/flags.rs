@@ -59,6 +59,7 @@ impl K3sFlags {
         Ok(flags)
     }
 
+    /// Parses a command line, and keeps only the flags that this module knows. A switch without a value is true.
     fn from_arguments(arguments: &[String]) -> Self {
         let mut flags = Self::default();
         let mut words = arguments.iter().map(String::as_str);
@@ -80,11 +81,11 @@ impl K3sFlags {
         flags
     }
 
-    /// Merges the file `config` and its drop-ins. A later file replaces a key's values, or appends to them if the key
-    /// ends in `+`.
-    fn read_files(root: FileSystemRoot<'_>, config: &str) -> Result<Self, DiscoveryError> {
+    /// Merges the file `config_path` and its drop-ins. A later file replaces a key's values, or appends to them if the
+    /// key ends in `+`.
+    fn read_files(root: FileSystemRoot<'_>, config_path: &str) -> Result<Self, DiscoveryError> {
         let mut flags = Self::default();
-        for path in config_files(root, config)? {
+        for path in config_files(root, config_path)? {
             for (key, value) in root.read_yaml(&path)? {
                 let Some(name) = known_flag_name(key.trim_end_matches('+')) else { continue };
                 let kept = flags.0.entry(name).or_default();
@@ -107,7 +108,7 @@ impl K3sFlags {
     }
 
     /// Whether a flag is true, in any spelling that Go or YAML 1.1 accepts.
-    pub(super) fn is_set(&self, name: &str) -> bool {
+    pub(super) fn is_enabled(&self, name: &str) -> bool {
         self.last_value(name)
             .is_some_and(|value| matches!(&*value.to_ascii_lowercase(), "true" | "t" | "1" | "yes" | "y" | "on"))
     }
@@ -135,12 +136,12 @@ pub(super) fn config_path(
     if config.starts_with('/') { Ok(config.to_owned()) } else { Err(DiscoveryError::Value("config")) }
 }
 
-/// The file `config` and its drop-ins, in the order in which k3s reads them.
-pub(super) fn config_files(root: FileSystemRoot<'_>, config: &str) -> Result<Vec<String>, DiscoveryError> {
-    let directory = format!("{config}.d");
+/// The file `config_path` and its drop-ins, in the order in which k3s reads them.
+pub(super) fn config_files(root: FileSystemRoot<'_>, config_path: &str) -> Result<Vec<String>, DiscoveryError> {
+    let directory = format!("{config_path}.d");
     let is_yaml = |name: &String| [".yaml", ".yml"].iter().any(|end| name.to_ascii_lowercase().ends_with(end));
     let drop_ins = root.list_files(&directory)?.into_iter().filter(is_yaml).map(|name| format!("{directory}/{name}"));
-    Ok([config.to_owned()].into_iter().chain(drop_ins).collect())
+    Ok([config_path.to_owned()].into_iter().chain(drop_ins).collect())
 }
 
 /// The long name of a flag, if it is one of those that are kept.

@@ -5,7 +5,8 @@ use super::{FileSystemRoot, drop_ins, unit};
 use std::path::{Path, PathBuf};
 
 /// Templates for containerd's configuration, relative to k3s's data directory.
-const TEMPLATES: [&str; 2] = ["agent/etc/containerd/config.toml.tmpl", "agent/etc/containerd/config-v3.toml.tmpl"];
+const CONTAINERD_TEMPLATES: [&str; 2] =
+    ["agent/etc/containerd/config.toml.tmpl", "agent/etc/containerd/config-v3.toml.tmpl"];
 pub(super) const REGISTRIES_FILE: &str = "/etc/rancher/k3s/registries.yaml";
 /// The directories searched when `ExecStart=` names a program without a path.
 const SEARCH_PATH: [&str; 2] = ["/usr/local/bin", "/usr/bin"];
@@ -21,7 +22,7 @@ pub(crate) struct StartInputs {
 pub(crate) fn list_start_inputs(root: &Path, unit: &str, data_dir: &Path) -> Option<StartInputs> {
     let root = FileSystemRoot(root);
     let service = unit::ServiceDefinition::load(root, unit).ok()?;
-    let arguments = service.k3s_arguments().map(|(_, arguments)| arguments).unwrap_or_default();
+    let arguments = service.k3s_command().unwrap_or_default().arguments;
     let config = match config_path(&arguments, &service.environment) {
         Ok(path) => config_files(root, &path).ok()?,
         Err(_) => Vec::new(),
@@ -34,8 +35,8 @@ pub(crate) fn list_start_inputs(root: &Path, unit: &str, data_dir: &Path) -> Opt
             .iter()
             .flat_map(|name| SEARCH_PATH.map(|path| Path::new(path).join(name)))
             .collect(),
-        files: files
-            .chain(TEMPLATES.map(|template| data_dir.join(template)))
+        files
+            .chain(CONTAINERD_TEMPLATES.map(|template| data_dir.join(template)))
             .chain(drop_ins::list_operator_files(root, data_dir))
             .collect(),
     })

@@ -40,19 +40,22 @@ impl ConfigMistake {
     }
 }
 
-/// Checks the files of the k3s in `unit`, which has logged that it skips the keys in `skipped`. `None` if k3s is not
-/// running, or a file cannot be read.
-pub(crate) fn find_mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> Option<Vec<ConfigMistake>> {
+/// Finds the configuration files of the k3s in `unit` that were edited since its start and no longer parse, and the
+/// files that hold any of the `skipped_keys`, which k3s has logged as unknown. `None` if k3s is not running, or a file
+/// cannot be read.
+pub(crate) fn find_mistakes(root: &Path, unit: &str, skipped_keys: &BTreeSet<String>) -> Option<Vec<ConfigMistake>> {
     let root = FileSystemRoot(root);
-    let start = root.join(format!("/run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
+    let run_link = root.join(format!("/run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
     // Only an edited file can be invalid: k3s has accepted the others.
     let is_edited = |file: &str| {
-        let found = root.join(file).metadata();
-        found.is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= (start.mtime(), start.mtime_nsec()))
+        let metadata = root.join(file).metadata();
+        metadata.is_ok_and(|metadata| {
+            (metadata.ctime(), metadata.ctime_nsec()) >= (run_link.mtime(), run_link.mtime_nsec())
+        })
     };
 
     let service = unit::ServiceDefinition::load(root, unit).ok()?;
-    let (on_server, arguments) = service.k3s_arguments().unwrap_or_default();
+    let unit::K3sCommand { is_server: on_server, arguments } = service.k3s_command().unwrap_or_default();
     let config = config_files(root, &config_path(&arguments, &service.environment).ok()?).ok()?;
     let flags = K3sFlags::load(root, &arguments, &service.environment).unwrap_or_default();
     let registries = flags.last_value("private-registry").unwrap_or(REGISTRIES_FILE);
@@ -68,12 +71,13 @@ pub(crate) fn find_mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>)
         }
     }
 
-    if skipped.is_empty() {
+    if skipped_keys.is_empty() {
         return Some(mistakes);
     }
     for file in &config {
         let entries = root.read_yaml(file).unwrap_or_default();
-        let present = skipped.iter().filter(|key| entries.iter().any(|(name, _)| name.trim_end_matches('+') == *key));
+        let present =
+            skipped_keys.iter().filter(|key| entries.iter().any(|(name, _)| name.trim_end_matches('+') == *key));
         mistakes.extend(present.map(|key| ConfigMistake::UnknownKey {
             file: file.clone(),
             key: key.clone(),

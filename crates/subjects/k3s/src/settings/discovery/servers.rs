@@ -26,7 +26,8 @@ pub fn read_server_addresses(data_dir: &Path) -> Vec<SocketAddr> {
     read_server_addresses_with(data_dir, |path| files::read_regular(path, files::SMALL_FILE).ok())
 }
 
-/// Like [`read_server_addresses`], but reads files through `read_file`.
+/// Reads the server addresses from the load balancer's first valid state file, through `read_file`. They are sorted,
+/// and at most `MAX_SERVERS`.
 pub fn read_server_addresses_with(
     data_dir: &Path,
     mut read_file: impl FnMut(&Path) -> Option<Vec<u8>>,

@@ -31,7 +31,7 @@ fn a_default_k3s_installation_gets_the_default_probe_targets() {
             setup.probe_settings(&config),
             K3sSettings { node: Some("node-1".into()), ..K3sSettings::new(role) }
         );
-        assert_eq!(setup.mismatches(&config), [""; 0]);
+        assert_eq!(setup.describe_mismatches(&config), [""; 0]);
     }
 }
 
@@ -108,7 +108,7 @@ fn with_a_bind_address_either_port_may_be_probed() {
     let main = "127.0.0.1:6443".parse().unwrap();
 
     assert_eq!([setup.api, main].map(|probed| setup.supervisor_address(probed)), [Some(main), None]);
-    assert_eq!(setup.mismatches(&K3sConfig { api: Some(main), ..K3sConfig::new(NodeRole::Server) }), [""; 0]);
+    assert_eq!(setup.describe_mismatches(&K3sConfig { api: Some(main), ..K3sConfig::new(NodeRole::Server) }), [""; 0]);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
     let config =
         K3sConfig { api: "127.0.0.1:6443".parse().ok(), node: Some("other".into()), ..K3sConfig::new(NodeRole::Agent) };
     assert_eq!(
-        setup.mismatches(&config),
+        setup.describe_mismatches(&config),
         [
             "the unit runs `k3s server`: set role = \"server\"",
             "api is https://127.0.0.1:6443 but k3s listens on 127.0.0.1:7443: remove `api`",
@@ -125,7 +125,10 @@ fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
             "node_name is other but k3s registers as node-1: remove `node_name`",
         ]
     );
-    assert_eq!(node("/bin/k3s server --disable-apiserver", &[]).mismatches(&K3sConfig::new(NodeRole::Agent)), [""; 0]);
+    assert_eq!(
+        node("/bin/k3s server --disable-apiserver", &[]).describe_mismatches(&K3sConfig::new(NodeRole::Agent)),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn the_k3s_token_appears_neither_in_discovered_settings_nor_in_errors() {
             Err(error) => error.to_string(),
         };
         assert!(!shown.contains("hunter2"), "{shown}");
-        assert_eq!(shown.starts_with("Setup"), config == "token: hunter2", "{shown}");
+        assert_eq!(shown.starts_with("K3sSetup"), config == "token: hunter2", "{shown}");
     }
     assert!(matches!(try_node("/opt/start.sh hunter2", &[]), Err(DiscoveryError::NotK3s(_))));
 }

@@ -29,6 +29,14 @@ pub(super) struct ServiceDefinition {
     pub(super) files: Vec<String>,
 }
 
+/// How a service calls k3s. Not `Debug`, because an argument may be the cluster token.
+#[derive(Default)]
+pub(super) struct K3sCommand {
+    /// True for `k3s server`, false for `k3s agent`.
+    pub(super) is_server: bool,
+    pub(super) arguments: Vec<String>,
+}
+
 impl ServiceDefinition {
     /// Reads the unit file of `unit`, its drop-ins and its environment files.
     pub(super) fn load(root: FileSystemRoot<'_>, unit: &str) -> Result<Self, DiscoveryError> {
@@ -67,14 +75,14 @@ impl ServiceDefinition {
         Ok(service)
     }
 
-    /// Returns true for `k3s server` or false for `k3s agent`, together with k3s's arguments. Also finds k3s inside
-    /// `env` and `sh -c`. Returns `None` if the service does not run k3s.
-    pub(super) fn k3s_arguments(&self) -> Option<(bool, Vec<String>)> {
+    /// Finds k3s's command in `ExecStart=`, also inside `env` and `sh -c`. `None` if the service does not run k3s.
+    pub(super) fn k3s_command(&self) -> Option<K3sCommand> {
         let find = |command: Vec<String>| {
-            let program = command.iter().position(|word| is_k3s(word))?;
+            let program = command.iter().position(|word| is_k3s_program(word))?;
             let arguments = command[program + 1..].to_vec();
             let role = arguments.iter().find(|word| matches!(word.as_str(), "server" | "agent"))?;
-            Some((role == "server", arguments))
+            let is_server = role == "server";
+            Some(K3sCommand { is_server, arguments })
         };
 
         let command = self.expand_command(&self.exec_start);
@@ -92,7 +100,7 @@ impl ServiceDefinition {
     /// script.
     pub(super) fn program(&self) -> Option<String> {
         let command = self.expand_command(&self.exec_start);
-        let k3s = command.iter().find(|word| is_k3s(word) && !word.contains([' ', '=']));
+        let k3s = command.iter().find(|word| is_k3s_program(word) && !word.contains([' ', '=']));
         let program = k3s.or(command.first())?;
         Some(program.trim_start_matches(['-', '@', '+', '!', ':']).to_owned())
     }
@@ -114,7 +122,7 @@ impl ServiceDefinition {
     }
 }
 
-fn is_k3s(word: &str) -> bool {
+fn is_k3s_program(word: &str) -> bool {
     word.rsplit('/').next().is_some_and(|name| name.starts_with("k3s"))
 }
 
@@ -144,6 +152,7 @@ fn read_unit_files(root: FileSystemRoot<'_>, unit: &str) -> Result<Vec<(String, 
     Ok(texts)
 }
 
+/// The `KEY=VALUE` assignments in the `[Service]` section of a unit file, in order.
 fn parse_service_section(text: &str) -> Vec<(String, String)> {
     let mut assignments = Vec::new();
     let mut is_in_section = false;

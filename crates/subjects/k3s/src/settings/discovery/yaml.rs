@@ -55,9 +55,9 @@ pub(super) fn decode(bytes: &[u8]) -> String {
     }
 }
 
-fn decode_utf16(bytes: &[u8], unit_of: fn([u8; 2]) -> u16) -> String {
+fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> String {
     let (pairs, odd_byte) = bytes.as_chunks();
-    let characters = char::decode_utf16(pairs.iter().copied().map(unit_of));
+    let characters = char::decode_utf16(pairs.iter().copied().map(to_code_unit));
 
     characters.map(|character| character.unwrap_or(UNDECODABLE)).chain(odd_byte.iter().map(|_| UNDECODABLE)).collect()
 }

@@ -118,6 +118,7 @@ impl Vocabulary for ClassWord {
     }
 }
 
+/// A value that is written as one of the keywords of its [`Vocabulary`].
 #[derive(Clone, Copy, Debug)]
 pub struct Keyword<T>(pub T);
 
@@ -206,13 +207,13 @@ pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, Buil
     let source = Arc::new(SourceFile { name: name.into(), text: text.into() });
     let file: RulesFile = toml::from_str(text).map_err(|error| convert_toml_error(&source, &error))?;
 
-    let mut taken = BTreeSet::new();
+    let mut taken_names = BTreeSet::new();
     let mut rules = Vec::<(Rule, BuiltInKeys)>::new();
     for fault in &file.faults {
-        let rule = parse_rule(&source, fault, &mut taken, compile_pattern)?;
+        let rule = parse_rule(&source, fault, &mut taken_names, compile_pattern)?;
         let keys = built_in_keys(fault);
-        let is_specific = rule.when.fatal.is_some() && !keys.general;
-        if is_specific && let Some((general, _)) = rules.iter().find(|(_, earlier)| earlier.general) {
+        let is_specific = rule.when.fatal.is_some() && !keys.is_general;
+        if is_specific && let Some((general, _)) = rules.iter().find(|(_, earlier)| earlier.is_general) {
             let message = format!("move this rule above the general rule `{}`, or mark it `general`", general.name);
             return Err(SourceLocation { source, span: fault.name.span() }.error(message));
         }
@@ -225,12 +226,13 @@ fn is_true(written: &MaybeSpanned<bool>) -> bool {
     written.as_ref().is_some_and(|flag| *flag.get_ref())
 }
 
+/// Extracts the keys of `fault` that only a built-in rule may set.
 fn built_in_keys(fault: &FaultFragment) -> BuiltInKeys {
     BuiltInKeys {
         detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
-        general: is_true(&fault.general),
-        no_restart: is_true(&fault.no_restart),
-        cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
+        is_general: is_true(&fault.general),
+        rules_out_restart: is_true(&fault.no_restart),
+        text_without_restart_advice: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
         suspects: fault.suspects.as_ref().map_or(SuspectedChanges::All, |suspects| *suspects.get_ref()),
     }
@@ -248,9 +250,14 @@ pub(crate) fn built_in_rules() -> impl Iterator<Item = (Rule, BuiltInKeys)> {
     })
 }
 
-/// The name of each built-in rule, and whether it may be ignored.
-pub(crate) fn built_in_names() -> Vec<(String, bool)> {
-    built_in_rules().map(|(rule, _)| (rule.name, rule.ignorable)).collect()
+/// The name of a built-in rule, and whether `ignored_faults` may list it.
+pub(crate) struct BuiltInName {
+    pub(crate) name: String,
+    pub(crate) is_ignorable: bool,
+}
+
+pub(crate) fn built_in_names() -> Vec<BuiltInName> {
+    built_in_rules().map(|(rule, _)| BuiltInName { name: rule.name, is_ignorable: rule.ignorable }).collect()
 }
 
 /// Validates the operator's rules. They may not reuse the name of a built-in rule.
@@ -259,16 +266,16 @@ pub(crate) fn parse_operator_rules(
     fragments: &[FaultFragment],
 ) -> Result<Vec<Rule>, SourceError> {
     let built_in = built_in_names();
-    let mut taken = BTreeSet::new();
+    let mut taken_names = BTreeSet::new();
     let checked = |fault: &FaultFragment| {
-        let at = |span| SourceLocation { source: source.clone(), span };
+        let locate = |span| SourceLocation { source: source.clone(), span };
         let name = fault.name.get_ref();
-        if built_in.iter().any(|(taken, _)| taken == name) {
+        if built_in.iter().any(|rule| rule.name == *name) {
             let message = format!("`{name}` is the name of a built-in rule: choose another name");
-            return Err(at(fault.name.span()).error(message));
+            return Err(locate(fault.name.span()).error(message));
         }
         if let Some(ignorable) = &fault.ignorable {
-            return Err(at(ignorable.span())
+            return Err(locate(ignorable.span())
                 .error("`ignorable` is for built-in rules only: to disable your own rule, delete it"));
         }
         for (key, span) in [
@@ -280,13 +287,13 @@ pub(crate) fn parse_operator_rules(
             ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
         ] {
             if let Some(span) = span {
-                return Err(at(span).error(format!("`{key}` is for built-in rules only")));
+                return Err(locate(span).error(format!("`{key}` is for built-in rules only")));
             }
         }
 
-        let rule = parse_rule(source, fault, &mut taken, compile_pattern)?;
+        let rule = parse_rule(source, fault, &mut taken_names, compile_pattern)?;
         if rule.veto && rule.act != RuleAction::None {
-            let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
+            let place = locate(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
             return Err(place.error("a rule with `veto` cannot have an `act`: remove one of them"));
         }
         Ok(rule)
@@ -295,15 +302,15 @@ pub(crate) fn parse_operator_rules(
     fragments.iter().map(checked).collect()
 }
 
-/// Validates one `[[faults]]` entry and builds its rule. `taken` holds the names of the earlier rules, and gains this
-/// one's. `pattern` builds each of its regular expressions.
+/// Validates one `[[faults]]` entry and builds its rule. `taken_names` holds the names of the earlier rules, and gains
+/// this one's. `build_pattern` builds each of its regular expressions.
 fn parse_rule(
     source: &Arc<SourceFile>,
     fault: &FaultFragment,
-    taken: &mut BTreeSet<String>,
-    pattern: fn(&str, SourceLocation) -> Result<LogRegex, SourceError>,
+    taken_names: &mut BTreeSet<String>,
+    build_pattern: fn(&str, SourceLocation) -> Result<LogRegex, SourceError>,
 ) -> Result<Rule, SourceError> {
-    let at = |span| SourceLocation { source: source.clone(), span };
+    let locate = |span| SourceLocation { source: source.clone(), span };
     let name = fault.name.get_ref();
     let kebab = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let is_valid_name =
@@ -311,10 +318,10 @@ fn parse_rule(
     if !is_valid_name {
         let message =
             format!("invalid rule name `{name}`: use 1 to 64 characters from a-z, 0-9 and `-`, such as `api-silent`");
-        return Err(at(fault.name.span()).error(message));
+        return Err(locate(fault.name.span()).error(message));
     }
-    if !taken.insert(name.clone()) {
-        return Err(at(fault.name.span()).error(format!("two rules are named `{name}`")));
+    if !taken_names.insert(name.clone()) {
+        return Err(locate(fault.name.span()).error(format!("two rules are named `{name}`")));
     }
 
     let says = match &fault.restart_advice {
@@ -322,17 +329,17 @@ fn parse_rule(
         None => fault.says.get_ref().clone(),
     };
     if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
-        return Err(at(fault.says.span()).error("`says` must be one line of 1 to 200 characters"));
+        return Err(locate(fault.says.span()).error("`says` must be one line of 1 to 200 characters"));
     }
 
-    let when = parse_conditions(&at(fault.when.span()), fault.when.get_ref(), |text| {
-        pattern(text.get_ref(), at(text.span()))
+    let when = parse_conditions(&locate(fault.when.span()), fault.when.get_ref(), |text| {
+        build_pattern(text.get_ref(), locate(text.span()))
     })?;
     let class = fault.class.get_ref().0.0;
     let act = fault.act.as_ref().map_or(RuleAction::None, |act| act.get_ref().0);
-    let place_of = |written: Option<std::ops::Range<usize>>| at(written.unwrap_or_else(|| fault.class.span()));
+    let place_of = |written: Option<std::ops::Range<usize>>| locate(written.unwrap_or_else(|| fault.class.span()));
 
-    let acts: &[RuleAction] = match class {
+    let allowed_acts: &[RuleAction] = match class {
         Some(FaultClass::Crash) => &[RuleAction::None, RuleAction::Restart, RuleAction::MoveAside],
         Some(FaultClass::Broken) => {
             &[RuleAction::None, RuleAction::Restart, RuleAction::PlannedRestart, RuleAction::MoveAside]
@@ -340,8 +347,8 @@ fn parse_rule(
         Some(FaultClass::Environment) => &[RuleAction::None, RuleAction::CopyAside],
         _ => &[RuleAction::None],
     };
-    if !acts.contains(&act) {
-        let words: Vec<_> = acts.iter().map(|act| act.as_str()).collect();
+    if !allowed_acts.contains(&act) {
+        let words: Vec<_> = allowed_acts.iter().map(|act| act.as_str()).collect();
         let class = class.map_or("healthy", FaultClass::as_str);
         let message = format!("act `{act}` cannot be used with class {class}: use {}", list_alternatives(&words));
         return Err(place_of(fault.act.as_ref().map(Spanned::span)).error(message));
@@ -349,7 +356,7 @@ fn parse_rule(
     let matches_only_exits = !when.unit.is_empty() && when.unit.iter().all(|word| word.has_exited());
     if class == Some(FaultClass::Crash) && !matches_only_exits {
         let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
-        return Err(at(fault.class.span()).error(message));
+        return Err(locate(fault.class.span()).error(message));
     }
 
     let frozen = is_true(&fault.frozen);
@@ -358,7 +365,7 @@ fn parse_rule(
     if votable && let Some(log) = &fault.when.get_ref().log {
         let message =
             "`log` cannot be used with CRASH or BROKEN: pods can influence the log, so it must not cause a repair";
-        return Err(at(log.span()).error(message));
+        return Err(locate(log.span()).error(message));
     }
     if frozen && !matches!(class, None | Some(FaultClass::Unknown)) {
         let message = "`frozen` needs class UNKNOWN or healthy";
@@ -388,16 +395,16 @@ fn parse_rule(
 fn parse_conditions(
     place: &SourceLocation,
     written: &WhenFragment,
-    pattern: impl Fn(&Spanned<String>) -> Result<LogRegex, SourceError>,
+    build_pattern: impl Fn(&Spanned<String>) -> Result<LogRegex, SourceError>,
 ) -> Result<RuleConditions, SourceError> {
-    let compiled = |text: &MaybeSpanned<String>| text.as_ref().map(&pattern).transpose();
+    let compiled = |text: &MaybeSpanned<String>| text.as_ref().map(&build_pattern).transpose();
     let exit = compiled(&written.fatal)?;
     let log = compiled(&written.log)?;
     if written.even_if_healthy.is_some() && log.is_none() {
         return Err(place.error("`even_if_healthy` needs a `log` pattern"));
     }
     let even_if_healthy = written.even_if_healthy.unwrap_or(false);
-    let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
+    let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { fatal: exit, log, even_if_healthy });
 
     let checks: Vec<_> = [
         written.checks_only.clone().map(FailedChecks::Only),
@@ -425,7 +432,7 @@ fn parse_conditions(
         role: written.role.map(RoleWord::to_role),
         unit: written.unit.0.clone(),
         older_than: written.older_than.map(|length| length.0),
-        ports: ports
+        ports
             .iter()
             .filter(|(_, words)| !words.0.is_empty())
             .map(|(port, words)| (*port, words.0.clone()))

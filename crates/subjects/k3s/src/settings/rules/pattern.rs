@@ -11,7 +11,7 @@ const MAX_COMPILED_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct LinePattern {
     /// The `fatal` pattern, matched against the line that k3s exited with.
-    pub(crate) exit: Option<LogRegex>,
+    pub(crate) fatal: Option<LogRegex>,
     /// The `log` pattern, matched against every current error line.
     pub(crate) log: Option<LogRegex>,
     /// Whether the `log` pattern applies even while k3s passes all its health probes.
@@ -25,7 +25,7 @@ impl LinePattern {
     }
 
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &LogRegex> {
-        self.exit.iter().chain(&self.log)
+        self.fatal.iter().chain(&self.log)
     }
 }
 
@@ -63,7 +63,7 @@ impl LogRegex {
     }
 
     /// Frees a lazy pattern's compiled regex. Returns true if there was one to free.
-    pub(crate) fn release(&self) -> bool {
+    pub(crate) fn free_compiled(&self) -> bool {
         match self {
             Self::Compiled(_) => false,
             Self::Lazy(lazy) => lazy.lock_compiled().take().is_some(),
@@ -72,6 +72,7 @@ impl LogRegex {
 }
 
 impl LazyRegex {
+    /// Whether `line` matches. The pattern is compiled only if the line has one of its keywords.
     fn is_match(&self, line: &str) -> bool {
         const VALID: &str = "a test compiles every built-in pattern";
         let keywords = self.keywords.get_or_init(|| required_keywords(&regex_syntax::parse(&self.text).expect(VALID)));
@@ -128,7 +129,7 @@ mod tests {
 
     fn patterns<T>(rules: impl IntoIterator<Item = (Rule, T)>) -> Vec<LogRegex> {
         let pairs = rules.into_iter().filter_map(|(rule, _)| rule.when.fatal);
-        pairs.flat_map(|pair| [pair.exit, pair.log]).flatten().collect()
+        pairs.flat_map(|pair| [pair.fatal, pair.log]).flatten().collect()
     }
 
     #[test]
@@ -149,7 +150,7 @@ mod tests {
         let all = patterns(parse::built_in_rules());
         let compiled_for = |line| {
             let matching = all.iter().filter(|pattern| pattern.is_match(line)).count();
-            (matching, all.iter().filter(|pattern| pattern.release()).count())
+            (matching, all.iter().filter(|pattern| pattern.free_compiled()).count())
         };
         assert_eq!(compiled_for("Link has incompatible addresses"), (1, 1));
         assert_eq!(compiled_for("E0102 03:04:05.678901 1 watcher.go:9] watch chan error: revision compacted"), (0, 0));

@@ -43,7 +43,7 @@ async fn an_update_that_has_ended_three_wrappers_is_no_installation_in_progress(
     for expected in [(None, true), (None, true), (None, true), (Some(3), false)] {
         let Wrapper(_, mut keeper) = Wrapper::start(&home);
         keeper.before_tick(false).await;
-        assert_eq!((keeper.fatal_runs().await, keeper.is_installing()), expected);
+        assert_eq!((keeper.count_runs_that_killed_wrapper().await, keeper.is_installing()), expected);
         keeper.begin_run().await;
     }
 }
@@ -71,7 +71,7 @@ fn an_unfinished_installation_gets_more_time_and_a_running_npm_gets_any() {
     home.remove("bin/cli");
     let mut sample = InstallationSample::take(&home.target);
     assert_eq!(settled(&sample), [false, false, false, true]);
-    sample.has_installer = true;
+    sample.is_installer_running = true;
     assert_eq!(settled(&sample), [false; 4]);
 }
 

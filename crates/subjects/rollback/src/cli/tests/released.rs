@@ -75,10 +75,10 @@ fn the_failure_of_an_update_is_read_whole() {
 #[test]
 fn the_histories_of_working_and_of_denied_calls_are_read_whole() {
     let working: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-working"));
-    assert!(working["otto"].shell_has_worked() && working["otto"].calls_warning().is_none());
+    assert!(working["otto"].shell_has_worked() && working["otto"].failed_calls_warning().is_none());
 
     let denied: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-denied"));
-    assert!(denied["vera"].calls_warning().unwrap().lacks_permission);
+    assert!(denied["vera"].failed_calls_warning().unwrap().lacks_permission);
 }
 
 #[test]

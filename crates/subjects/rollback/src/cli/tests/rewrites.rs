@@ -55,9 +55,9 @@ async fn one_that_works_is_saved_and_its_self_update_begins_a_new_trial() {
 
         let mut restarted = Wrapper::start(&home);
         restarted.ticks_with(habit, &[GOOD]).await;
-        let tested = restarted.1.scanned.clone();
+        let tested = restarted.1.last_fingerprint.clone();
         restarted.begin().await;
-        assert_eq!((restarted.1.is_on_trial(), &restarted.1.scanned), (false, &tested), "{habit:?}");
+        assert_eq!((restarted.1.is_on_trial(), &restarted.1.last_fingerprint), (false, &tested), "{habit:?}");
 
         home.write("bin/cli", "3.0");
         restarted.end(GOOD, None).await;

@@ -29,7 +29,7 @@ impl Home {
     /// Whether a restriction is out of force before the next tick, and the damage that is noted.
     async fn exposure(&self) -> (bool, Option<SettingsDamage>) {
         let keeper = self.keeper().await;
-        (keeper.is_exposed(), keeper.notes().first().map(|note| note.damage))
+        (keeper.has_lost_restriction_to_damage(), keeper.notes().first().map(|note| note.damage))
     }
 
     async fn loosened_keys(&self) -> Option<String> {
@@ -48,7 +48,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
 
         // In observe mode, ticks go on. The missing file must not become the copy.
         assert_eq!(home.tick(SettingsEvidence::Good).await, Some(SettingsRemedy::Restorable));
-        assert_eq!(home.restore(Step), good);
+        assert_eq!(home.restore(RepairStep), good);
         assert!(!home.exposure().await.0);
     }
 
@@ -56,7 +56,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
     home.work(|| home.write(&RULE[..9])).await;
     assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Syntax)));
     assert_eq!(home.keeper().await.facts_without_tick().damage, Some(SettingsRemedy::Restorable));
-    assert_eq!(home.restore(Step), RULE);
+    assert_eq!(home.restore(RepairStep), RULE);
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn a_file_that_the_cli_ignores_for_one_entry_is_damaged() {
         assert!(!keeper.needs_validation());
 
         assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Ignored)));
-        assert_eq!(home.restore(Step), RULE);
+        assert_eq!(home.restore(RepairStep), RULE);
         assert!(!home.exposure().await.0);
     }
 }
@@ -107,7 +107,7 @@ async fn the_operator_may_delete_the_file_or_accept_its_loss() {
     home.work(|| fs::remove_file(&home.file).unwrap()).await;
     home.exposure().await;
     home.write("{}\n");
-    assert_eq!(home.restore(Step), "{}\n");
+    assert_eq!(home.restore(RepairStep), "{}\n");
     assert_eq!(home.exposure().await, (false, None));
 }
 
@@ -130,7 +130,7 @@ async fn an_unreadable_file_exposes_until_it_can_be_read() {
 
     // A halted persona does not back off.
     let mut keeper = home.keeper().await;
-    keeper.halts = true;
+    keeper.halts_when_exposed = true;
     assert!(keeper.needs_operator());
 
     fs::remove_dir(&home.file).unwrap();
@@ -194,7 +194,7 @@ async fn an_untracked_file_that_git_cleans_away_is_restored() {
 
     home.work(|| assert!(home.sh("git clean -qf settings.json"))).await;
     assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Deleted)));
-    assert_eq!(home.restore(Step), RULE);
+    assert_eq!(home.restore(RepairStep), RULE);
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn only_a_hook_that_runs_before_a_tool_halts_when_its_script_cannot_start(
         home.work(|| assert!(home.sh(script))).await;
         assert_eq!(home.exposure().await, expected, "{event}: {script}");
 
-        home.restore(Step);
+        home.restore(RepairStep);
         assert!(home.sh("test -x hook.sh") && !home.exposure().await.0, "{event}: {script}");
     }
 }
@@ -235,7 +235,7 @@ async fn any_file_in_a_directory_of_rules_is_restored_after_a_tick_cuts_or_delet
 
             home.work(|| assert!(home.sh(script))).await;
             assert!(home.exposure().await.0, "{name}: {script}");
-            home.restore(Step);
+            home.restore(RepairStep);
             assert_eq!(fs::read_to_string(&file).unwrap(), good, "{script}");
 
             fs::remove_file(&file).unwrap();
@@ -282,7 +282,7 @@ async fn a_restore_says_whether_a_tick_may_have_gone_on_without_a_restriction() 
         let home = Home::with(JSON, good).await;
         home.work(|| home.write("{")).await;
         home.exposure().await;
-        home.restore(Step);
+        home.restore(RepairStep);
         assert!(matches!(home.stage().await, SettingsStage::Restored { was_exposed, .. } if was_exposed == expected));
     }
 }
@@ -294,7 +294,7 @@ async fn damage_explains_only_an_error_about_its_own_file() {
         home.work(|| home.write("{")).await;
 
         let keeper = home.keeper().await;
-        assert!(keeper.explains_error(&format!("{}: Invalid JSON", home.file.display())), "{name}");
-        assert!(!keeper.explains_error("/etc/gemini-cli/settings.json: Invalid JSON"), "{name}");
+        assert!(keeper.error_names_damaged_file(&format!("{}: Invalid JSON", home.file.display())), "{name}");
+        assert!(!keeper.error_names_damaged_file("/etc/gemini-cli/settings.json: Invalid JSON"), "{name}");
     }
 }

@@ -234,14 +234,14 @@ impl Case {
         assert_eq!(end_tick(keeper, SettingsEvidence::Good).await, None);
 
         home.fail(result.clone()).await;
-        let is_unchanged = home.restore(Step) == edited;
+        let is_unchanged = home.restore(RepairStep) == edited;
         if is_unchanged && fs::read_to_string(&script).ok().as_deref() == script_edit.content() {
             assert!(!home.keeper().await.notes().is_empty(), "neither restored nor reported");
             return false;
         }
 
         for _ in 0..if self.fails_on { 3 } else { 1 } {
-            let restored = Value::from(format.parse(home.restore(Step).as_bytes()).unwrap());
+            let restored = Value::from(format.parse(home.restore(RepairStep).as_bytes()).unwrap());
             for limit in limits {
                 assert!(limit.is_kept(&good, &restored, true), "{limit:?} of the good {good} is lost in {restored}");
                 assert!(limit.is_kept(&damaged, &restored, false), "{limit:?} of {damaged} is lost in {restored}");
@@ -261,10 +261,11 @@ async fn an_unattended_restore_keeps_every_restriction_of_both_versions() {
     let given = std::env::var("ZETA_BFT_SEED").ok().map(|seed| seed.parse().unwrap());
     let seed = given.unwrap_or_else(|| u64::from(getrandom::u32().unwrap()));
     println!("ZETA_BFT_SEED={seed}");
-    let places = CliDirectories { home: Path::new("/home"), working_dir: Path::new("/work"), variable: |_| None };
+    let places =
+        CliDirectories { home: Path::new("/home"), working_dir: Path::new("/work"), read_path_variable: |_| None };
 
     for (first, &cli) in (seed..).step_by(CASES as usize).zip(Harness::ALL) {
-        let file = places.settings_files(cli).into_iter().find(|file| !file.is_state).unwrap();
+        let file = places.settings_files(cli).into_iter().find(|file| !file.is_cli_state).unwrap();
         let name = file.path.file_name().unwrap().to_str().unwrap();
 
         let mut restored = 0;

@@ -75,7 +75,7 @@ async fn nothing_is_restored_while_a_tick_edits_the_loosened_file_again() {
 
     let mut keeper = home.keeper().await;
     home.write(r#"{"model": "newer"}"#);
-    home.restore(Step);
+    home.restore(RepairStep);
     assert!(home.has_broken_hook());
 
     keeper.after_tick(SettingsEvidence::Unrelated).await;

@@ -60,7 +60,7 @@ fn damage_that_keeps_a_restriction_out_of_force_still_does() {
         let found: Vec<_> = state.findings().map(|finding| (finding.damage, finding.remedy)).collect();
 
         assert_eq!(found, [(damage, remedy)], "{case}");
-        assert!(state.is_exposed(), "{case}");
+        assert!(state.has_lost_restriction_to_damage(), "{case}");
     }
 }
 

@@ -25,8 +25,8 @@ impl Home {
         keeper.apply_verdict(history.restore, &verdict).await;
 
         let blame = if verdict.asks_for_rollback { SettingsRemedy::Restorable } else { SettingsRemedy::NeedsOperator };
-        let blame = (verdict.is_about_damage || verdict.suspects_settings).then_some(blame);
-        if keeper.wants_restore_undone() {
+        let blame = (verdict.reports_damaged_settings || verdict.suspects_settings).then_some(blame);
+        if keeper.should_undo_restore() {
             keeper.undo_restore().await;
         }
         blame
@@ -57,13 +57,13 @@ async fn the_copy_is_tried_and_stays_if_it_helps() {
     home.work(|| home.write(&with_url("wrong"))).await;
 
     assert_eq!(home.lose_network().await, Some(SettingsRemedy::Restorable));
-    assert_eq!(home.restore(Step), with_url("good"));
+    assert_eq!(home.restore(RepairStep), with_url("good"));
 
     home.work(|| {}).await;
     for _ in 0..3 {
         assert_eq!(home.lose_network().await, None);
     }
-    assert_eq!(home.restore(Step), with_url("good"));
+    assert_eq!(home.restore(RepairStep), with_url("good"));
 }
 
 #[tokio::test]
@@ -71,12 +71,12 @@ async fn a_copy_that_does_not_help_is_tried_only_once() {
     let home = Home::with(JSON, &with_url("good")).await;
     home.work(|| home.write(&with_url("innocent"))).await;
     home.lose_network().await;
-    home.restore(Step);
+    home.restore(RepairStep);
 
     for _ in 0..5 {
         assert_eq!(home.lose_network().await, None);
     }
-    assert_eq!(home.restore(Step), with_url("innocent"));
+    assert_eq!(home.restore(RepairStep), with_url("innocent"));
     assert!(!home.keeper().await.has_changed());
 }
 
@@ -85,7 +85,7 @@ async fn a_rejected_file_is_put_back_although_its_store_has_moved_since_the_rest
     let home = Home::with(JSON, &with_url("good")).await;
     home.work(|| home.write(&with_url("innocent"))).await;
     home.lose_network().await;
-    home.restore(Step);
+    home.restore(RepairStep);
 
     let state = home.dir.path().join("settings/state.json");
     let stored = fs::read_to_string(&state).unwrap();
@@ -102,7 +102,7 @@ async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_
     let home = Home::with(STATE, "{}").await;
     home.work(|| home.write("{")).await;
     home.fail(SettingsEvidence::Failed(format!("cannot load {}", home.file.display()))).await;
-    assert_eq!(home.restore(Step), "{}");
+    assert_eq!(home.restore(RepairStep), "{}");
 
     for _ in 0..3 {
         home.fail(SettingsEvidence::Failed("another fault".into())).await;
@@ -116,7 +116,7 @@ async fn a_restore_that_was_undone_is_never_reported_again() {
         let home = Home::with(JSON, &with_url("good")).await;
         home.work(|| home.write(&with_url("innocent"))).await;
         home.lose_network().await;
-        home.restore(Step);
+        home.restore(RepairStep);
         assert!(home.keeper().await.restore_notice().is_some());
 
         home.lose_network().await;
@@ -139,7 +139,7 @@ async fn a_bad_path_for_the_shell_of_codex_is_no_restriction() {
     home.work(|| home.write("model = 'good'\n[shell_environment_policy.set]\nPATH = '/missing'")).await;
 
     assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable));
-    assert_eq!(home.restore(Step), "model = 'good'");
+    assert_eq!(home.restore(RepairStep), "model = 'good'");
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn a_deleted_settings_file_comes_back() {
     home.work(|| fs::remove_file(&home.file).unwrap()).await;
 
     assert_eq!(home.lose_network().await, Some(SettingsRemedy::Restorable));
-    assert_eq!(home.restore(Step), "model = 'good'");
+    assert_eq!(home.restore(RepairStep), "model = 'good'");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn neither_state_nor_the_operators_edit_nor_a_change_that_has_answered_is_
 
     for home in [state, operators, answered] {
         assert_eq!(home.lose_network().await, None);
-        assert_eq!(home.restore(Step), with_url("new"));
+        assert_eq!(home.restore(RepairStep), with_url("new"));
     }
 }
 
@@ -246,7 +246,7 @@ async fn a_script_that_was_removed_with_its_hook_stays_removed() {
     .await;
 
     home.work(|| {}).await;
-    home.restore(Step);
+    home.restore(RepairStep);
     assert!(!script.exists());
     assert!(!home.keeper().await.has_changed());
 }
@@ -264,7 +264,7 @@ async fn a_file_that_is_shared_or_in_git_needs_approval() {
         home.work(|| home.write(&with_url("wrong"))).await;
         home.lose_network().await;
         assert_eq!(home.stage().await == SettingsStage::IsShared, needs_approval);
-        assert_eq!(home.restore(Step).contains("wrong"), needs_approval);
+        assert_eq!(home.restore(RepairStep).contains("wrong"), needs_approval);
         assert_eq!(home.restore(Operator), "{}");
     }
 }

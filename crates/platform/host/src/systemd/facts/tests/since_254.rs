@@ -61,12 +61,12 @@ fn a_pending_job_is_ignored_only_if_it_is_left_over_from_a_start_that_crashed() 
     assert!(state_soon_after(&of_257("direct_second_start")).job_pending);
 
     let mut replaced = crashed.clone();
-    replaced.apply_signal(&job(crashed.job + 1));
+    replaced.apply_signal(&job(crashed.job_id + 1));
     assert!(replaced.needs_read());
     assert_eq!(read(&replaced), UnitReading::Unknown(Reason::JobPending));
     for job_type in ["stop", "restart"] {
         let mut requested = crashed.clone();
-        requested.set_job_type(crashed.job, job_type);
+        requested.set_job_type(crashed.job_id, job_type);
         assert_eq!(read(&requested), UnitReading::Unknown(Reason::JobPending), "{job_type}");
     }
 }

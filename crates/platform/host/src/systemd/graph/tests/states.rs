@@ -282,7 +282,7 @@ fn every_failure_is_noted_by_its_result_and_an_unknown_value_by_its_own_name() {
     let note = |properties: &[(&str, &str)]| {
         let mut facts = UnitProperties::default();
         properties.iter().for_each(|(name, value)| facts.set_property(name, &(*value).into()));
-        facts.note(ClockReadings { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO })
+        facts.status_note(ClockReadings { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO })
     };
     for &result in RunResult::ALL {
         let is_failure = !matches!(result, RunResult::Success | RunResult::ExecCondition);

@@ -17,7 +17,7 @@ pub(super) fn policy() -> Arc<Policy> {
             exit_zero: ExitZero::Fault,
             ladder: Policy::persona_ladder(),
             budget: Policy::PERSONA_BUDGET,
-            written: WrittenKeys::ALL,
+            written_keys: WrittenKeys::ALL,
         };
         subjects.insert(SubjectName::wrapper(&persona(name)), of(SubjectKind::Wrapper(persona(name))));
         subjects.insert(SubjectName::agent(&persona(name)), of(SubjectKind::Agent(persona(name))));

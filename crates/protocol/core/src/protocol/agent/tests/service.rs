@@ -16,7 +16,7 @@ fn with_k3s() -> Alone {
         exit_zero: ExitZero::Operator,
         ladder: Policy::persona_ladder(),
         budget: Policy::K3S_BUDGET,
-        written: WrittenKeys::ALL,
+        written_keys: WrittenKeys::ALL,
     };
     policy.subjects.insert(subject("k3s"), k3s);
     let mut alone = Alone::with(Arc::new(policy));

@@ -2,7 +2,7 @@
 
 use super::super::budgets::RunbookCredit;
 use super::super::journal::truncate_detail;
-use super::super::{ActionPermit, Kernel, Trusted, WardenEffect, WardenEvent};
+use super::super::{ActionPermit, Kernel, TrustedInput, WardenEffect, WardenEvent};
 use super::RunbookStore;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Attempt;
@@ -42,12 +42,12 @@ pub(super) struct RunbookCommand {
 
 /// A command whose end receipt has just been appended.
 #[derive(Clone, Debug)]
-pub struct CommandEnd {
+pub struct RunbookCommandEnd {
     /// The transaction as it was during the command.
-    pub open: RunbookTransaction,
+    pub transaction: RunbookTransaction,
     pub outcome: ActionOutcome,
     pub detail: String,
-    pub sequel: Option<RunbookFate>,
+    pub fate: Option<RunbookFate>,
     pub class: FaultClass,
     /// The unit's invocation when the command began.
     pub run: Incarnation,
@@ -75,9 +75,9 @@ impl RunbookCommand {
 
 impl RunbookStore {
     /// Puts one runbook's state back to what it was in `before`. Other runbooks may have moved on meanwhile.
-    fn restore(&mut self, runbook: &String, before: &SavedRunbookState) {
+    fn restore_runbook(&mut self, runbook: &String, before: &SavedRunbookState) {
         match before.transaction(runbook) {
-            Some(open) => self.set_phase(runbook, open.phase, open.failure.clone()),
+            Some(transaction) => self.set_phase(runbook, transaction.phase, transaction.failure.clone()),
             None => self.close_transaction(runbook),
         }
         self.saved.applied.retain(|name| name != runbook || before.applied.contains(name));
@@ -100,13 +100,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         event: RunbookEvent,
         saved_before: SavedRunbookState,
     ) {
-        let Runbook { name, subject, .. } = &self.runbooks.list[step.index].clone();
+        let Runbook { name, subject, .. } = &self.runbooks.configured[step.index].clone();
         let is_ordered = matches!(
             event,
             RunbookEvent::UndoStarted(Some(_)) | RunbookEvent::Started { authority: RunbookAuthority::Operator(_), .. }
         );
 
-        let receipt = self.runbook_receipt(subject, ReceiptKind::Intent, step, class);
+        let receipt = self.blank_runbook_receipt(subject, ReceiptKind::Intent, step, class);
         let seq = self.append_runbook_entry(receipt.clone(), Some(name), event);
         self.runbooks.command = Some(RunbookCommand::new(&receipt, seq, is_ordered, saved_before));
         self.start_round(subject);
@@ -114,20 +114,20 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Issues the permit once the command's INTENT is on disk. If conditions changed during the write, aborts the
     /// command and returns its end.
-    pub fn permit_command(&mut self) -> Option<CommandEnd> {
+    pub fn permit_or_abort_command(&mut self) -> Option<RunbookCommandEnd> {
         let command = self.runbooks.command.as_ref()?;
-        if command.is_sent || command.intent > self.journal.synced {
+        if command.is_sent || command.intent > self.journal.synced_seq {
             return None;
         }
 
-        let open = self.runbooks.saved.acting_transaction()?;
-        let subject = &self.subjects[&open.runbook.subject];
-        let is_undo = open.phase == TransactionPhase::Undoing;
+        let transaction = self.runbooks.saved.running_transaction()?;
+        let subject = &self.subjects[&transaction.runbook.subject];
+        let is_undo = transaction.phase == TransactionPhase::Undoing;
         let has_restarted =
             subject.episode.incarnation != command.incarnation && !self.is_crash_looping_service(subject);
         let obstacles = [
             (self.journal.damage.is_some(), "the journal is unusable"),
-            (self.stopping, "the system is shutting down"),
+            (self.is_stopping, "the system is shutting down"),
             (
                 self.is_held_or_stopped(subject) && !(is_undo && command.is_ordered),
                 "the operator took the subject over",
@@ -140,20 +140,20 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         let RunbookCommand { attempt, incarnation, class, .. } = *command;
-        let permit = ActionPermit::for_runbook(attempt, subject, incarnation, class, open.runbook.limit);
+        let permit = ActionPermit::for_runbook(attempt, subject, incarnation, class, transaction.runbook.limit);
         self.runbooks.command.as_mut()?.is_sent = true;
-        self.out.push(WardenEffect::Act(permit));
+        self.effects.push(WardenEffect::Act(permit));
         None
     }
 
     /// Ends the running command with the executor's result. Does nothing if `attempt` is not that command.
     pub fn handle_command_result(
         &mut self,
-        _: Trusted,
+        _: TrustedInput,
         attempt: Attempt,
         outcome: ActionOutcome,
         detail: &str,
-    ) -> Option<CommandEnd> {
+    ) -> Option<RunbookCommandEnd> {
         let command = self.runbooks.command.as_ref()?;
         if !command.is_sent || command.attempt != attempt {
             return None;
@@ -161,13 +161,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.end_command(outcome, detail)
     }
 
-    pub fn end_command_if_overdue(&mut self) -> Option<CommandEnd> {
+    /// Ends the running runbook command as unconfirmed if the executor has not replied in time, and returns its end.
+    pub fn end_command_if_overdue(&mut self) -> Option<RunbookCommandEnd> {
         let command = self.runbooks.command.as_ref()?;
-        let open = self.runbooks.saved.acting_transaction()?;
+        let transaction = self.runbooks.saved.running_transaction()?;
 
         // Allow twice the runbook's time limit. A command sent before the warden restarted may still be running, and
         // this one then has to wait for it.
-        let is_due = command.is_sent && self.now >= command.started_at + open.runbook.limit * 2 + EXECUTOR_MARGIN;
+        let is_due =
+            command.is_sent && self.now >= command.started_at + transaction.runbook.limit * 2 + EXECUTOR_MARGIN;
         if is_due { self.end_command(ActionOutcome::Unconfirmed, "the executor did not reply in time") } else { None }
     }
 
@@ -176,26 +178,28 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         &mut self,
         intent: &Receipt,
         entry: Option<RunbookEntry>,
-    ) -> Option<CommandEnd> {
+    ) -> Option<RunbookCommandEnd> {
         let is_ordered = entry.is_some_and(|entry| matches!(entry.event, RunbookEvent::UndoStarted(Some(_))));
         self.runbooks.command = Some(RunbookCommand::new(intent, intent.seq, is_ordered, SavedRunbookState::default()));
         self.end_command(ActionOutcome::Unconfirmed, "the warden was restarted before it learned the result")
     }
 
     /// Advances the transaction to its next phase, and appends OUTCOME or ABORT.
-    fn end_command(&mut self, outcome: ActionOutcome, detail: &str) -> Option<CommandEnd> {
+    fn end_command(&mut self, outcome: ActionOutcome, detail: &str) -> Option<RunbookCommandEnd> {
         let command = self.runbooks.command.take()?;
         if self.journal.damage.is_some() {
             return None;
         }
 
-        let open = self.runbooks.saved.acting_transaction()?.clone();
-        let Runbook { name: runbook, subject: name, .. } = &open.runbook;
-        let is_undo = open.phase == TransactionPhase::Undoing;
-        let sequel = match outcome {
-            ActionOutcome::Aborted => self.revert_aborted_command(&command, &open),
-            _ if is_undo => self.advance_after_undo(&command, &open, outcome),
-            _ => self.advance_after_step(runbook, outcome),
+        let transaction = self.runbooks.saved.running_transaction()?.clone();
+        let Runbook { name: runbook, subject: name, .. } = &transaction.runbook;
+        let is_undo = transaction.phase == TransactionPhase::Undoing;
+        let fate = if outcome == ActionOutcome::Aborted {
+            self.revert_aborted_command(&command, &transaction)
+        } else if is_undo {
+            self.advance_after_undo(&command, &transaction, outcome)
+        } else {
+            self.advance_after_step(runbook, outcome)
         };
         if outcome == ActionOutcome::Unconfirmed {
             self.runbooks.interrupted_until = self.now + self.policy.timing.act_timeout;
@@ -219,14 +223,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let took = self.now.saturating_since(command.started_at);
         if outcome != ActionOutcome::Aborted {
-            self.runbooks.aborts.remove(runbook);
+            self.runbooks.aborts_in_a_row.remove(runbook);
             if let Some(subject) = self.subjects.get_mut(name) {
                 subject.crash_loop.forget_restarts();
                 if !is_undo {
                     subject.runbook_credit = RunbookCredit::Pending;
                 }
             }
-            self.renew_ballots(name);
+            self.reset_ballot_box(name);
 
             let subject = name.clone();
             self.emit_event(WardenEvent::Repaired {
@@ -236,12 +240,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 took,
                 detection: Duration::ZERO,
             });
-        } else if open.charged && !is_undo {
+        } else if transaction.charged && !is_undo {
             // Refund only after the ABORT receipt. A crash in between then loses the refund, but grants no extra
             // repair.
-            self.refund_runbook(&open.runbook, self.total_uptime().saturating_sub(took), RETRY_DELAY);
+            self.refund_runbook(&transaction.runbook, self.total_uptime().saturating_sub(took), RETRY_DELAY);
         }
-        Some(CommandEnd { open, outcome, detail: detail.to_owned(), sequel, class, run, intent })
+        Some(RunbookCommandEnd { transaction, outcome, detail: detail.to_owned(), fate, class, run, intent })
     }
 
     /// Moves the transaction on after its step: to the undo if the step failed, and otherwise to verification.
@@ -259,19 +263,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     fn advance_after_undo(
         &mut self,
         command: &RunbookCommand,
-        open: &RunbookTransaction,
+        transaction: &RunbookTransaction,
         outcome: ActionOutcome,
     ) -> Option<RunbookFate> {
-        let name = &open.runbook.name;
+        let name = &transaction.runbook.name;
         if outcome == ActionOutcome::Failed {
-            self.give_up_undo(&open.runbook.name);
+            self.give_up_undo(&transaction.runbook.name);
             return Some(RunbookFate::UndoFailed);
         }
         if command.is_ordered {
             self.runbooks.saved.marks.insert(name.clone(), RunbookMark::Undone);
         }
         if outcome == ActionOutcome::Unconfirmed {
-            self.runbooks.set_phase(name, TransactionPhase::UndoLost, open.failure.clone());
+            self.runbooks.set_phase(name, TransactionPhase::UndoLost, transaction.failure.clone());
             return None;
         }
 
@@ -282,20 +286,24 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Reverts the runbook's state after a command was aborted before it started. Gives up on the command after
     /// [`MAX_ABORTS`] aborts in a row.
-    fn revert_aborted_command(&mut self, command: &RunbookCommand, open: &RunbookTransaction) -> Option<RunbookFate> {
-        let runbook = &open.runbook.name;
-        self.runbooks.restore(runbook, &command.saved_before);
+    fn revert_aborted_command(
+        &mut self,
+        command: &RunbookCommand,
+        transaction: &RunbookTransaction,
+    ) -> Option<RunbookFate> {
+        let runbook = &transaction.runbook.name;
+        self.runbooks.restore_runbook(runbook, &command.saved_before);
         self.runbooks.retry_from = self.now + RETRY_DELAY;
 
-        let aborts = self.runbooks.aborts.entry(runbook.clone()).or_default();
+        let aborts = self.runbooks.aborts_in_a_row.entry(runbook.clone()).or_default();
         *aborts += u32::from(!command.is_ordered);
         if *aborts < MAX_ABORTS {
             return None;
         }
 
-        self.runbooks.aborts.remove(runbook);
-        if open.phase == TransactionPhase::Undoing {
-            self.give_up_undo(&open.runbook.name);
+        self.runbooks.aborts_in_a_row.remove(runbook);
+        if transaction.phase == TransactionPhase::Undoing {
+            self.give_up_undo(&transaction.runbook.name);
             return Some(RunbookFate::UndoFailed);
         }
         self.runbooks.saved.marks.entry(runbook.clone()).or_insert(RunbookMark::Declined);

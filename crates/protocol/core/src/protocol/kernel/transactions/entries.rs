@@ -19,23 +19,29 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// unusable.
     pub(in super::super) fn recover_runbooks(&mut self, recovered: &RecoveredJournal) {
         let mut newest_first = recovered.receipts.iter().rev().enumerate();
-        let Some((age, receipt)) = newest_first.find(|(_, receipt)| RunbookEntry::is_in_receipt(receipt)) else {
+        let Some((newer_receipts, receipt)) = newest_first.find(|(_, receipt)| RunbookEntry::is_in_receipt(receipt))
+        else {
             return;
         };
         let Some(RunbookEntry { saved, .. }) = RunbookEntry::from_receipt(receipt) else {
             self.journal.damage = Some("its last runbook entry was written by a newer version of zeta-bft".to_owned());
             return;
         };
-        for open in &saved.transactions {
-            if let Some(subject) = self.subjects.get_mut(&open.runbook.subject) {
+        for transaction in &saved.transactions {
+            if let Some(subject) = self.subjects.get_mut(&transaction.runbook.subject) {
                 subject.runbook_credit = RunbookCredit::Pending;
             }
         }
-        self.runbooks =
-            RunbookStore { journaled: saved.clone(), saved, receipts_since: age, ..RunbookStore::default() };
+        self.runbooks = RunbookStore {
+            journaled: saved.clone(),
+            saved,
+            receipts_since_save: newer_receipts,
+            ..RunbookStore::default()
+        };
     }
 
-    /// Sets the node's runbooks. Saved state about any other runbook is dropped.
+    /// Sets the node's runbooks. Saved state about any other runbook is dropped, and so are the marks that observe
+    /// mode left, if the node is now in act mode.
     pub(in super::super) fn set_runbooks(&mut self, list: Vec<Runbook>) {
         let is_listed = |name: &String| list.iter().any(|runbook| runbook.name == *name);
         let is_act_mode = self.policy.mode == Mode::Act;
@@ -44,18 +50,18 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         saved.applied.retain(is_listed);
         saved.preventive_runs.counts.retain(|name, _| is_listed(name));
 
-        self.runbooks.list = list.into();
-        for runbook in self.runbooks.list.clone().iter() {
+        self.runbooks.configured = list.into();
+        for runbook in self.runbooks.configured.clone().iter() {
             if self.subjects.contains_key(&runbook.subject) {
-                self.renew_ballots(&runbook.subject);
+                self.reset_ballot_box(&runbook.subject);
             }
         }
     }
 
-    /// Journals the state if it has changed. A restarted warden reads only the newest [`RecoveredJournal::RECEIPTS`]
-    /// receipts, so unchanged state is written again before it drops out of that range.
+    /// Journals the runbooks' state if it has changed. A restarted warden reads only the newest
+    /// [`RecoveredJournal::RECEIPTS`] receipts, so unchanged state is written again before it drops out of that range.
     pub fn save_runbooks(&mut self) {
-        let RunbookStore { saved, journaled, receipts_since, .. } = &self.runbooks;
+        let RunbookStore { saved, journaled, receipts_since_save: receipts_since, .. } = &self.runbooks;
         let is_ageing = *receipts_since >= RecoveredJournal::RECEIPTS / 2 && *saved != SavedRunbookState::default();
         if saved == journaled && !is_ageing {
             return;
@@ -84,7 +90,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let index = runbook.and_then(|runbook| self.runbooks.index_of(runbook)).unwrap_or_default();
         let step = RunbookStep { index, undo: false };
-        let blank = self.runbook_receipt(name, ReceiptKind::Outcome, step, FaultClass::Unknown);
+        let blank = self.blank_runbook_receipt(name, ReceiptKind::Outcome, step, FaultClass::Unknown);
         self.append_runbook_entry(
             Receipt { outcome: Some(outcome), detail: truncate_detail(why), ..blank },
             runbook,
@@ -93,7 +99,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// A receipt about the subject's current episode, for the runbook step `step`.
-    pub(super) fn runbook_receipt(
+    pub(super) fn blank_runbook_receipt(
         &self,
         name: &SubjectName,
         kind: ReceiptKind,
@@ -112,9 +118,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub(super) fn append_runbook_entry(&mut self, receipt: Receipt, runbook: Option<&str>, event: RunbookEvent) -> u64 {
         let saved = self.runbooks.saved.clone();
         let entry = RunbookEntry { version: VERSION, runbook: runbook.map(str::to_owned), event, saved };
-        let seq = self.append_extended_receipt(entry.encode(), receipt);
+        let seq = self.append_receipt_with_extra_fields(entry.encode(), receipt);
         self.runbooks.journaled = entry.saved;
-        self.runbooks.receipts_since = 0;
+        self.runbooks.receipts_since_save = 0;
         seq
     }
 }

@@ -7,7 +7,7 @@ use crate::protocol::evidence::{JobTrouble, PendingWork, UnitContext, UnitState}
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
-const DEFAULT_LIMIT: Duration = Duration::from_mins(10);
+const DEFAULT_WAIT_LIMIT: Duration = Duration::from_mins(10);
 
 /// A reload or a queued systemd job that is in progress, and how long it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl ExcusedWait {
         let is_inherited = earlier.map_or(is_first_sample, |earlier| earlier.is_inherited);
         // A timer's job may be ordered after another job, which may take as long as any run.
         let limit =
-            if context.is_job && pending == PendingWork::QueuedJob { JobTrouble::LONG_RUN } else { DEFAULT_LIMIT };
+            if context.is_job && pending == PendingWork::QueuedJob { JobTrouble::LONG_RUN } else { DEFAULT_WAIT_LIMIT };
 
         Some(Self { pending, since, is_inherited, limit, has_job: unit.job_pending })
     }

@@ -1,4 +1,4 @@
-//! Computes each subject's health from its [`ReportedHealth`] health, systemd's state and the wait for a recovery. Also
+//! Computes each subject's health from its [`ReportedHealth`], systemd's state and the wait for a recovery. Also
 //! tracks when its [`Outage`] began.
 //!
 //! A subject has an outage whenever it is not shown to work, whatever the cause, so no list of bad states is needed.
@@ -27,15 +27,16 @@ pub(in super::super) struct TrackedFacts {
     failing_since_ms: Option<u64>,
     /// Whether it has been down since it last worked.
     was_down: bool,
-    pub(super) recoveries: u32,
+    pub(super) recovery_count: u32,
     pub(super) runs: RunHistory,
-    pub(super) orders: u32,
+    pub(super) operator_order_count: u32,
     /// What stopped the last attempt at a repair.
     pub(super) obstacle: Option<RepairObstacle>,
     pub(super) setbacks: Vec<Setback>,
 }
 
 impl TrackedFacts {
+    /// Starts with an outage that is dated `now`, because no subject has been shown to work when the warden starts.
     pub(in super::super) fn new(now: Timestamp, wall_ms: u64) -> Self {
         Self {
             outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true, is_only_noticed: true }),
@@ -46,7 +47,7 @@ impl TrackedFacts {
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn tracked_facts_mut(&mut self, name: &SubjectName) -> &mut TrackedFacts {
-        &mut self.plan_mut(name).observed
+        &mut self.proposer_state_mut(name).tracked
     }
 
     /// Updates every subject's health and outage. Call this last in a step, after every change of state.
@@ -57,15 +58,15 @@ impl<C: StatementCodec> Warden<C> {
             self.blind_since = Some(self.now());
         }
 
-        let all: Vec<_> = self.subjects().map(|subject| self.updated_facts(subject)).collect();
-        for (plan, observed) in self.kernel.plans_mut().zip(all) {
-            plan.observed = observed;
+        let all: Vec<_> = self.subjects().map(|subject| self.updated_tracked_facts(subject)).collect();
+        for (proposer, tracked) in self.kernel.proposer_states_mut().zip(all) {
+            proposer.tracked = tracked;
         }
     }
 
     /// The subject's tracked facts, with its health, outage and run history brought up to date.
-    fn updated_facts(&self, subject: &Subject) -> TrackedFacts {
-        let mut observed = subject.plan.observed.clone();
+    fn updated_tracked_facts(&self, subject: &Subject) -> TrackedFacts {
+        let mut tracked = subject.proposer.tracked.clone();
         let mut outage = self.current_or_new_outage(subject);
         let health = self.judge_health(subject, outage);
 
@@ -77,14 +78,14 @@ impl<C: StatementCodec> Warden<C> {
 
         // While the warden is blind, only systemd can show a fault. Nothing was known to be wrong with the subject
         // before that, so the outage is shown as starting with the fault.
-        let was_only_unseen = observed.health == SubjectHealth::Unseen && !observed.was_down;
+        let was_only_unseen = tracked.health == SubjectHealth::Unseen && !tracked.was_down;
         if was_only_unseen && health == SubjectHealth::Down && self.blind_since.is_some() {
             outage.since_ms = ended_ms.unwrap_or(self.kernel.wall_ms());
         }
         // Date an inherited outage from the end of the unit's last run. Once the subject has been seen down, that run
         // may be a later one than the run whose end began the outage.
         if outage.is_only_noticed
-            && !observed.was_down
+            && !tracked.was_down
             && let Some(ended_ms) = ended_ms
         {
             outage = Outage { since_ms: outage.since_ms.min(ended_ms), is_only_noticed: false, ..outage };
@@ -93,28 +94,28 @@ impl<C: StatementCodec> Warden<C> {
             outage = Outage { since: self.now(), is_inherited: false, ..outage };
         }
 
-        let previous_health = std::mem::replace(&mut observed.health, health);
-        observed.failing_since_ms = match (previous_health, health) {
+        let previous_health = std::mem::replace(&mut tracked.health, health);
+        tracked.failing_since_ms = match (previous_health, health) {
             (SubjectHealth::Works, SubjectHealth::Runs) => Some(self.kernel.wall_ms()),
-            (SubjectHealth::Runs, SubjectHealth::Runs) => observed.failing_since_ms,
+            (SubjectHealth::Runs, SubjectHealth::Runs) => tracked.failing_since_ms,
             _ => None,
         };
 
-        let is_shown = observed.health.is_up() && !self.is_recovering(subject);
-        let is_stopped = matches!(observed.health, SubjectHealth::Stopped { .. });
-        observed.outage = if is_shown || is_stopped { None } else { Some(outage) };
+        let is_shown_to_work = tracked.health.is_up() && !self.is_recovering(subject);
+        let is_stopped = matches!(tracked.health, SubjectHealth::Stopped { .. });
+        tracked.outage = if is_shown_to_work || is_stopped { None } else { Some(outage) };
 
-        observed.runs.update_from_context(subject.unit_context());
+        tracked.runs.update_from_context(subject.unit_context());
         if let Some(unit) = &subject.unit {
-            observed.runs.observe(self.now(), unit, subject.unit_context());
+            tracked.runs.observe(self.now(), unit, subject.unit_context());
         }
 
-        observed.was_down |= observed.health == SubjectHealth::Down;
-        if observed.health == SubjectHealth::Works {
-            observed.recoveries += u32::from(std::mem::take(&mut observed.was_down));
-            self.expire_setbacks(subject, &mut observed);
+        tracked.was_down |= tracked.health == SubjectHealth::Down;
+        if tracked.health == SubjectHealth::Works {
+            tracked.recovery_count += u32::from(std::mem::take(&mut tracked.was_down));
+            self.expire_setbacks(subject, &mut tracked);
         }
-        observed
+        tracked
     }
 
     /// The Unix time of an earlier moment of this boot, in milliseconds.
@@ -123,26 +124,29 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.wall_ms().saturating_sub(age_ms)
     }
 
+    /// The subject's current outage, which is hidden while the operator of this node holds the subject.
     pub(super) fn published_outage(&self, subject: &Subject) -> Option<Outage> {
         let is_held = self.kernel.local_hold_on(&subject.name).is_some();
-        if is_held { None } else { subject.plan.observed.outage }
+        if is_held { None } else { subject.proposer.tracked.outage }
     }
 
     /// The subject's ongoing outage, or the one that would begin now if the subject turns out not to work.
     fn current_or_new_outage(&self, subject: &Subject) -> Outage {
-        let observed = &subject.plan.observed;
-        if let Some(outage) = observed.outage {
+        let tracked = &subject.proposer.tracked;
+        if let Some(outage) = tracked.outage {
             return outage;
         }
 
         let is_running = subject.unit.is_some_and(|unit| unit.is_running());
-        let since_ms = match observed.failing_since_ms {
+        let since_ms = match tracked.failing_since_ms {
             Some(first_failure_ms) if is_running => first_failure_ms,
             _ => self.kernel.wall_ms(),
         };
         Outage { since: self.now(), since_ms, is_inherited: false, is_only_noticed: false }
     }
 
+    /// Decides the subject's health: stopped by the operator, down, shown to work, or none of these. In the last case
+    /// it is `Unseen` if the warden has been blind since about the start of `outage`, and otherwise `Unproven`.
     fn judge_health(&self, subject: &Subject, outage: Outage) -> SubjectHealth {
         let reading = self.kernel.unit_reading(subject);
         if reading.is_some_and(is_operator_intent) {
@@ -154,16 +158,16 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let reported = self.reported_health(subject);
-        let awaits_recovery = subject.plan.downtime.since.is_some();
-        let is_shown = reading == Some(UnitReading::Running) && reported.is_up() && !awaits_recovery;
+        let awaits_recovery = subject.proposer.downtime.down_since.is_some();
+        let is_shown_to_work = reading == Some(UnitReading::Running) && reported.is_up() && !awaits_recovery;
 
-        if is_shown || self.is_recovering(subject) {
+        if is_shown_to_work || self.is_recovering(subject) {
             match reported {
-                ReportedHealth::Works | ReportedHealth::Unverified if is_shown => SubjectHealth::Works,
+                ReportedHealth::Works | ReportedHealth::Unverified if is_shown_to_work => SubjectHealth::Works,
                 ReportedHealth::Works | ReportedHealth::Unverified => SubjectHealth::Recovering,
                 _ => SubjectHealth::Runs,
             }
-        } else if awaits_recovery && subject.plan.observed.health == SubjectHealth::Down {
+        } else if awaits_recovery && subject.proposer.tracked.health == SubjectHealth::Down {
             SubjectHealth::Down
         } else if self.blind_since.is_some_and(|since| since <= outage.since + BLINDNESS_LAG) {
             SubjectHealth::Unseen
@@ -192,7 +196,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether too few vendors can vote for the subject to be repaired.
     pub(super) fn lacks_voters(&self, subject: &Subject) -> bool {
-        !self.kernel.voters_on(subject).count(self.voting_vendors()).is_quorum()
+        !self.kernel.eligible_voters(subject).count(self.voting_vendors()).is_quorum()
     }
 
     fn voting_vendors(&self) -> impl Iterator<Item = &VendorId> {

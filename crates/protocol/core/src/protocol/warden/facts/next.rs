@@ -1,6 +1,6 @@
 //! Says what will happen to a subject. The first answer that applies is the one that a person needs most.
 
-use super::super::{EpisodeState, Subject, VOTABLE, Warden};
+use super::super::{EpisodeState, Subject, VOTABLE_CLASSES, Warden};
 use super::{NextAction, RepairObstacle, RetryOutlook, SubjectHealth};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::NoRepairCause;
@@ -19,14 +19,14 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(obstacle) = self.hanging_step_obstacle(subject) {
             return NextAction::NoRepair(obstacle);
         }
-        if self.awaits_slot(subject) {
-            return NextAction::Slot { blocker: self.slot_blocker() };
+        if self.awaits_fleet_slot(subject) {
+            return NextAction::Slot { blocker: self.fleet_slot_blocker() };
         }
         if self.kernel.hold_on(name).is_none() && self.is_left_to_runbooks(subject) {
             return NextAction::Runbook;
         }
 
-        if let SubjectHealth::Stopped { .. } = subject.plan.observed.health {
+        if let SubjectHealth::Stopped { .. } = subject.proposer.tracked.health {
             if subject.state.is_committed() {
                 return NextAction::Step;
             }
@@ -41,7 +41,7 @@ impl<C: StatementCodec> Warden<C> {
             return NextAction::Approval(subject.episode.rung);
         }
 
-        let is_down = subject.plan.observed.health == SubjectHealth::Down;
+        let is_down = subject.proposer.tracked.health == SubjectHealth::Down;
         let find_obstacle = || self.unit_obstacle(subject).or_else(|| self.fault_obstacle(subject));
         if self.kernel.local_hold_on(name).is_some() && !subject.state.is_committed() {
             return match find_obstacle() {
@@ -56,7 +56,7 @@ impl<C: StatementCodec> Warden<C> {
         if ladder == NextAction::Step && find_obstacle().is_none() {
             return ladder;
         }
-        if let Some(offer) = self.runbook_offer(subject) {
+        if let Some(offer) = self.runbook_approval_request(subject) {
             return offer;
         }
         find_obstacle().map_or(ladder, NextAction::NoRepair)
@@ -118,10 +118,13 @@ impl<C: StatementCodec> Warden<C> {
         let is_unrepaired = match subject.state {
             EpisodeState::Healthy | EpisodeState::Held(_) => true,
             // The step that is being judged belongs to an earlier incident.
-            EpisodeState::Settling { .. } => !subject.plan.incidents.repairs.has_run_step,
+            EpisodeState::Settling { .. } => !subject.proposer.incidents.repairs.has_run_step,
             _ => false,
         };
-        let gets_no_restart = self.policy.mode == Mode::Observe || (is_unrepaired && self.is_held_back(subject));
+        // Find the reason, if any, for which a quorum asks for a person. An unexplained fault of k3s counts only if it
+        // will get no restart.
+        let gets_no_restart =
+            self.policy.mode == Mode::Observe || (is_unrepaired && self.is_ladder_step_withheld(subject));
         let page_reason = |verdict: &Attestation| match (&subject.policy.kind, subject.policy.verdict_meaning(verdict))
         {
             (SubjectKind::K3s, VerdictMeaning::Unexplained) => gets_no_restart.then_some(Reason::WantsHuman),
@@ -136,7 +139,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// What the subject's ladder will do next, leaving its runbooks aside.
     fn next_ladder_action(&self, subject: &Subject) -> NextAction {
-        let is_down = subject.plan.observed.health == SubjectHealth::Down;
+        let is_down = subject.proposer.tracked.health == SubjectHealth::Down;
         if is_down && self.kernel.journal().damage.is_some() {
             return NextAction::NoRepair(RepairObstacle::Journal);
         }
@@ -144,14 +147,14 @@ impl<C: StatementCodec> Warden<C> {
             return NextAction::NoRepair(RepairObstacle::FleetHold);
         }
 
-        if let Some(by) = self.paused_by(subject)
+        if let Some(by) = self.ladder_paused_by(subject)
             && !self.has_recovered(subject)
         {
             let outlook =
                 if subject.is_retrying() { RetryOutlook::Retry(self.now()) } else { self.retry_outlook(subject) };
             return NextAction::Paused { by, outlook };
         }
-        if let Some(obstacle) = self.attempt_obstacle(subject) {
+        if let Some(obstacle) = self.last_attempt_obstacle(subject) {
             return NextAction::NoRepair(obstacle);
         }
 
@@ -167,14 +170,16 @@ impl<C: StatementCodec> Warden<C> {
             {
                 NextAction::NoRepair(RepairObstacle::Freeze)
             }
-            EpisodeState::Suspect if !VOTABLE.iter().any(|class| self.kernel.has_quorum_of_votes(subject, *class)) => {
-                self.wait_for_votes(subject)
+            EpisodeState::Suspect
+                if !VOTABLE_CLASSES.iter().any(|class| self.kernel.has_quorum_of_votes(subject, *class)) =>
+            {
+                self.vote_wait_action(subject)
             }
             // The voters name different causes, which need different steps.
             EpisodeState::Certified(ref certified)
-                if self.wanted_step(subject, &self.kernel.tally(subject, certified.class)).is_none() =>
+                if self.wanted_step_index(subject, &self.kernel.tally_votes(subject, certified.class)).is_none() =>
             {
-                self.wait_for_votes(subject)
+                self.vote_wait_action(subject)
             }
             EpisodeState::Unconfirmed { .. } => NextAction::Unconfirmed,
             EpisodeState::Healthy | EpisodeState::Operator(_) | EpisodeState::Held(_) => NextAction::Nothing,
@@ -183,7 +188,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Describes the wait for a quorum: how long it may take, and whether enough agents can vote.
-    fn wait_for_votes(&self, subject: &Subject) -> NextAction {
+    fn vote_wait_action(&self, subject: &Subject) -> NextAction {
         let is_crash_or_hang =
             |verdict: &Attestation| matches!(verdict.repairable_fault(), Some(FaultClass::Crash | FaultClass::Hang));
         let awaits_tick = matches!(subject.policy.kind, SubjectKind::Wrapper(_))
@@ -194,20 +199,20 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// What has stopped the recent attempts at a repair.
-    fn attempt_obstacle(&self, subject: &Subject) -> Option<RepairObstacle> {
-        if subject.plan.observed.health.is_up() {
+    fn last_attempt_obstacle(&self, subject: &Subject) -> Option<RepairObstacle> {
+        if subject.proposer.tracked.health.is_up() {
             return None;
         }
 
-        if let Some(obstacle) = &subject.plan.observed.obstacle {
+        if let Some(obstacle) = &subject.proposer.tracked.obstacle {
             return Some(obstacle.clone());
         }
 
-        let (fruitless, _, times) = subject.plan.accused?.fruitless?;
-        if times < MAX_FRUITLESS_QUORUMS {
+        let (no_repair_cause, _, quorums_in_a_row) = subject.proposer.accusation?.fruitless?;
+        if quorums_in_a_row < MAX_FRUITLESS_QUORUMS {
             return None;
         }
-        match fruitless {
+        match no_repair_cause {
             NoRepairCause::Answer => Some(RepairObstacle::Unheard),
             NoRepairCause::Abort => Some(RepairObstacle::Aborted),
         }
@@ -224,6 +229,6 @@ impl<C: StatementCodec> Warden<C> {
             FaultClass::Crash => self.kernel.has_crashed(subject),
             _ => Self::may_be_hung_or_broken(subject, reading) && self.kernel.quorum_reports_down(subject, class),
         };
-        VOTABLE.into_iter().any(|class| is_certified(class) && lasts(class))
+        VOTABLE_CLASSES.into_iter().any(|class| is_certified(class) && lasts(class))
     }
 }

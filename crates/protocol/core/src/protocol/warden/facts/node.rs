@@ -4,7 +4,7 @@ use super::super::{Subject, Warden};
 use super::{AutoRestarts, Blindness, JournalFault, SubjectFacts, SubjectHealth, VoteStatus, WardenFacts};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, PartOfUnit};
-use crate::protocol::forecast::Forecast;
+use crate::protocol::forecast::RestartForecast;
 use crate::protocol::kernel::RepairCost;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::policy::{Consent, SubjectKind};
@@ -19,57 +19,58 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The facts as of the last step, completed by the `forecasts` on which a quorum of agents agrees.
-    pub fn facts_with_forecasts(&self, forecasts: &BTreeMap<SubjectName, Forecast>) -> WardenFacts {
+    pub fn facts_with_forecasts(&self, forecasts: &BTreeMap<SubjectName, RestartForecast>) -> WardenFacts {
         let subjects: Vec<_> = self.subjects().map(|subject| self.subject_facts(subject, forecasts)).collect();
         let disputed = subjects.iter().filter(|subject| subject.has_dissent());
         let dissents = disputed.flat_map(|subject| self.accusers(&subject.name)).collect();
         let is_mass_accused =
-            self.mass_accusation.is_some_and(|mass| self.now() <= mass.seen + self.kernel.verdict_ttl());
+            self.mass_accusation.is_some_and(|mass| self.now() <= mass.last_seen_at + self.kernel.verdict_ttl());
 
         WardenFacts {
             at: self.now(),
             instance: self.kernel.instance(),
-            journal: self.journal_fault(),
+            journal_fault: self.journal_fault(),
             blindness: self.blindness(),
             is_in_grace: self.now() < self.grace_until,
             is_mass_accused,
-            is_all_held: self.kernel.exact_hold(None).is_some(),
+            is_all_held: self.kernel.hold_on_exactly(None).is_some(),
             fleet: self.fleet_facts(),
             dissents,
             subjects,
         }
     }
 
-    fn subject_facts(&self, subject: &Subject, forecasts: &BTreeMap<SubjectName, Forecast>) -> SubjectFacts {
-        let observed = &subject.plan.observed;
+    /// Collects the facts to publish about one subject.
+    fn subject_facts(&self, subject: &Subject, forecasts: &BTreeMap<SubjectName, RestartForecast>) -> SubjectFacts {
+        let tracked = &subject.proposer.tracked;
         let name = &subject.name;
-        let is_in_incident = subject.plan.downtime.since.is_some();
-        let fault = if is_in_incident { subject.plan.incidents.repairs.fault } else { self.current_fault(subject) };
+        let is_in_incident = subject.proposer.downtime.down_since.is_some();
+        let fault = if is_in_incident { subject.proposer.incidents.repairs.fault } else { self.current_fault(subject) };
         let forecast = forecasts.get(name).copied().unwrap_or_default();
         let next = self.next_action(subject);
 
         SubjectFacts {
             name: name.clone(),
             kind: subject.policy.kind.clone(),
-            health: observed.health,
+            health: tracked.health,
             is_held: self.kernel.local_hold_on(name).is_some(),
             outage: self.published_outage(subject).map(|outage| self.backdated_outage(outage, forecast)),
-            recoveries: observed.recoveries,
-            fault: fault.filter(|_| !matches!(observed.health, SubjectHealth::Stopped { .. })),
-            is_fault_past: observed.health == SubjectHealth::Down && !self.shows_fault(subject),
-            plan: self.planned_repair(subject, &next, forecast.restart),
-            next,
+            recovery_count: tracked.recovery_count,
+            fault: fault.filter(|_| !matches!(tracked.health, SubjectHealth::Stopped { .. })),
+            is_fault_past: tracked.health == SubjectHealth::Down && !self.shows_fault(subject),
+            planned_repair: self.planned_repair(subject, &next, forecast.restart),
+            next_action: next,
             cool_down_left: self.kernel.cool_down_left(subject),
             is_at_shared_limit: matches!(
                 self.kernel.check_budgets(subject, RepairCost::RUNBOOK),
                 Err(BudgetSpent::Node { .. } | BudgetSpent::Vendor { .. })
             ),
             has_approval_step: subject.policy.ladder.iter().any(|step| step.consent == Consent::QuorumAndOperator),
-            setbacks: observed.setbacks.clone(),
-            orders: observed.orders,
+            setbacks: tracked.setbacks.clone(),
+            operator_order_count: tracked.operator_order_count,
             restarts: self.auto_restarts(subject),
-            runs: observed.runs.clone(),
-            start_grace: self.start_grace(subject),
+            runs: tracked.runs.clone(),
+            start_grace: self.active_start_grace(subject),
             needs_runbook: self.needs_preventive_runbook(name),
             vote: self.vote_status(subject),
         }
@@ -83,7 +84,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let outage = self.published_outage(subject)?;
-        let latest = subject.crash_loop.last_restart().filter(|at| *at >= outage.since);
+        let latest = subject.crash_loop.last_restart_at().filter(|at| *at >= outage.since);
 
         let restarts = AutoRestarts {
             count: subject.unit?.restarts,
@@ -95,8 +96,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The `grace` that the operator configured, while the unit may still be within it.
-    fn start_grace(&self, subject: &Subject) -> Option<Duration> {
-        let grace = subject.policy.written.grace?;
+    fn active_start_grace(&self, subject: &Subject) -> Option<Duration> {
+        let grace = subject.policy.written_keys.grace?;
         // A unit's state is unknown for a moment whenever systemd reloads.
         let Some(unit) = subject.unit else { return Some(grace) };
 
@@ -109,7 +110,7 @@ impl<C: StatementCodec> Warden<C> {
         let SubjectKind::Agent(persona) = &subject.policy.kind else { return None };
         let agent = self.kernel.agents().get(persona)?;
 
-        if agent.quarantined {
+        if agent.is_quarantined {
             Some(VoteStatus::Quarantined)
         } else if self.can_vote(agent, self.now()) {
             Some(VoteStatus::Counts)
@@ -131,13 +132,14 @@ impl<C: StatementCodec> Warden<C> {
         accusing.map(|(persona, _)| (persona.clone(), name.clone())).collect()
     }
 
+    /// Why the journal cannot be written: it is damaged, or a write has been pending for `act_timeout`.
     fn journal_fault(&self) -> Option<JournalFault> {
         let journal = self.kernel.journal();
         if let Some(damage) = &journal.damage {
             return Some(JournalFault::Damaged(damage.clone()));
         }
 
-        let pending_for = self.now().saturating_since(journal.unsynced?);
+        let pending_for = self.now().saturating_since(journal.unsynced_since?);
         let is_stalled = pending_for >= self.policy.timing.act_timeout;
         is_stalled.then_some(JournalFault::Stalled(pending_for))
     }
@@ -164,8 +166,9 @@ impl<C: StatementCodec> Warden<C> {
     /// The subjects that stay active whatever happens, because they have neither a process nor a probe. Each comes with
     /// the units that are part of it.
     pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[PartOfUnit])> {
-        let unprobed =
-            self.subjects().filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.written.probe);
+        let unprobed = self
+            .subjects()
+            .filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.written_keys.probe);
         unprobed.filter_map(|subject| {
             let context = subject.unit_context();
             context.has_no_process.then_some((&subject.name, &context.parts[..]))

@@ -7,7 +7,7 @@
 use super::super::{Subject, Warden};
 use super::{NextAction, Outage, RepairObstacle, SubjectHealth};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::forecast::{Forecast, RestartObjection, TrialRestart};
+use crate::protocol::forecast::{RestartForecast, RestartObjection, TrialRestart};
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::Mode;
@@ -39,9 +39,9 @@ impl PlannedRepair {
 /// Why k3s gets no trial restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartBlocker {
-    Agents(RestartObjection),
+    AgentsObject(RestartObjection),
     /// A step has run in this incident.
-    Tried,
+    StepAlreadyRan,
     /// The ladder's next step is no plain restart.
     Ladder,
     /// Nothing else is in the way, so a release allows the restart.
@@ -59,7 +59,7 @@ impl<C: StatementCodec> Warden<C> {
         next: &NextAction,
         restart: Option<TrialRestart>,
     ) -> Option<PlannedRepair> {
-        if subject.plan.observed.health.is_up() {
+        if subject.proposer.tracked.health.is_up() {
             return None;
         }
 
@@ -69,13 +69,15 @@ impl<C: StatementCodec> Warden<C> {
             NextAction::NoRepair(RepairObstacle::NoStep(_)) => subject.state.is_committed(),
             // The restart's first start has exited, as it does after a change of address, and systemd tries again.
             NextAction::Nothing => {
-                subject.plan.incidents.repairs.has_run_step
-                    && subject.plan.observed.health == SubjectHealth::Down
+                subject.proposer.incidents.repairs.has_run_step
+                    && subject.proposer.tracked.health == SubjectHealth::Down
                     && matches!(restart, Some(TrialRestart::At { at_ns, .. }) if at_ns <= self.now().as_nanos())
             }
             _ => false,
         };
 
+        // A restart that is under way is reported as forecast. If no repair is under way, prefer an allowed restart,
+        // then a runbook, and only then what blocks the restart.
         match (next, restart) {
             (_, Some(TrialRestart::At { at_ns, is_known_fix })) if is_under_way => {
                 Some(PlannedRepair::Restart { at: Timestamp::from_nanos(at_ns), is_known_fix })
@@ -86,7 +88,7 @@ impl<C: StatementCodec> Warden<C> {
                 | NextAction::RunbookApproval { .. }
                 | NextAction::NoRepair(RepairObstacle::NoStep(_) | RepairObstacle::Environment { .. }),
                 _,
-            ) => match restart.and_then(|restart| self.planned_restart(subject, restart)) {
+            ) => match restart.and_then(|restart| self.planned_trial_restart(subject, restart)) {
                 Some(restart @ PlannedRepair::Restart { .. }) => Some(restart),
                 blocked => self.planned_runbook(subject).or(blocked),
             },
@@ -95,7 +97,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Applies the warden's own limits to the trial restart that the agents forecast.
-    fn planned_restart(&self, subject: &Subject, restart: TrialRestart) -> Option<PlannedRepair> {
+    fn planned_trial_restart(&self, subject: &Subject, restart: TrialRestart) -> Option<PlannedRepair> {
         // The forecast may be about an earlier fault.
         let is_unrepaired = self.quorum_reports_meaning(subject, |meaning| match meaning {
             VerdictMeaning::NeedsOperator | VerdictMeaning::Unexplained => true,
@@ -108,8 +110,8 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
 
-        let planned = match (restart, self.restart_blocker(subject)) {
-            (TrialRestart::Blocked(objection), _) => PlannedRepair::Blocked(RestartBlocker::Agents(objection)),
+        let planned = match (restart, self.trial_restart_blocker(subject)) {
+            (TrialRestart::Blocked(objection), _) => PlannedRepair::Blocked(RestartBlocker::AgentsObject(objection)),
             (TrialRestart::At { .. }, Some(blocker)) => PlannedRepair::Blocked(blocker),
             (TrialRestart::At { at_ns, is_known_fix }, None) => {
                 let at = Timestamp::from_nanos(at_ns).max(self.now() + self.kernel.cool_down_left(subject));
@@ -119,7 +121,7 @@ impl<C: StatementCodec> Warden<C> {
         Some(planned)
     }
 
-    fn restart_blocker(&self, subject: &Subject) -> Option<RestartBlocker> {
+    fn trial_restart_blocker(&self, subject: &Subject) -> Option<RestartBlocker> {
         if self.policy.mode == Mode::Observe {
             Some(RestartBlocker::ObserveMode)
         } else if self.kernel.hold_on(&subject.name).is_some() {
@@ -127,7 +129,7 @@ impl<C: StatementCodec> Warden<C> {
         } else if self.kernel.journal().damage.is_some() {
             Some(RestartBlocker::Journal)
         } else {
-            self.check_trial_restart(subject, subject.plan.incidents.repairs.will_renew_steps_for_trial()).err()
+            self.check_trial_restart(subject, subject.proposer.incidents.repairs.will_renew_steps_for_trial()).err()
         }
     }
 
@@ -139,7 +141,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Moves an outage's displayed start back to its first failed probe. No timeout counts from that time.
-    pub(super) fn backdated_outage(&self, outage: Outage, forecast: Forecast) -> Outage {
+    pub(super) fn backdated_outage(&self, outage: Outage, forecast: RestartForecast) -> Outage {
         let Some(since) = forecast.failing_since_ns.map(Timestamp::from_nanos) else { return outage };
 
         // Round to whole seconds, so that jitter between the boot clock and the wall clock does not move the time.

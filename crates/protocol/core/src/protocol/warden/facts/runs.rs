@@ -18,16 +18,16 @@ const MIN_WORKING_RUN: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default)]
 pub struct RunHistory {
     /// When the unit first ran after its last crash or stop.
-    since: Option<Timestamp>,
+    running_since: Option<Timestamp>,
     /// The lengths of the last runs that crashed, oldest first.
-    crashed_after: [Option<Duration>; 3],
+    crashed_run_lengths: [Option<Duration>; 3],
     /// The last crashes of a working unit that systemd has restarted, oldest first. A start by hand clears them.
-    restarted: [Option<Timestamp>; Self::FREQUENT_CRASHES],
-    restarts: u32,
+    restarted_crash_times: [Option<Timestamp>; Self::FREQUENT_CRASHES],
+    systemd_restart_count: u32,
     /// When a working unit crashed, until it is known whether systemd restarts it.
     last_crash: Option<Timestamp>,
     /// Whether the last exit that was seen was planned. An exit that was not seen is taken to be of the same kind.
-    was_planned: bool,
+    was_exit_planned: bool,
     /// Whether a timer's job has succeeded, or was skipped, since it last failed or hung. `None` for other units.
     has_job_succeeded: Option<bool>,
     good_run: Option<InvocationId>,
@@ -38,7 +38,7 @@ pub struct RunHistory {
     /// Whether [`Self::observe`] has run at least once.
     is_sampled: bool,
     is_triggered: bool,
-    excuse: Option<ExcusedWait>,
+    excused_wait: Option<ExcusedWait>,
     is_timer_in_doubt: bool,
 }
 
@@ -57,9 +57,10 @@ impl RunHistory {
         self.is_skipped = context.is_skipped;
     }
 
-    /// Updates the history from a sample of the unit's state.
+    /// Updates the history from a sample of the unit's state: any pending reload or systemd job, whether a timer's job
+    /// has succeeded, and for a service its crashes and systemd's restarts.
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
-        self.excuse = ExcusedWait::observe(now, unit, context, self.excuse, !self.is_sampled);
+        self.excused_wait = ExcusedWait::observe(now, unit, context, self.excused_wait, !self.is_sampled);
         self.is_sampled = true;
 
         // A job that is stopped mid-run may exit with 0, and systemd reports that exit before the stop has finished.
@@ -73,16 +74,16 @@ impl RunHistory {
             self.good_run = Some(unit.incarnation.invocation);
         }
 
-        if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
-            self.crashed_after = Default::default();
+        if self.running_since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
+            self.crashed_run_lengths = Default::default();
         }
-        let earlier_restarts = std::mem::replace(&mut self.restarts, unit.restarts);
+        let earlier_restarts = std::mem::replace(&mut self.systemd_restart_count, unit.restarts);
         if unit.restarts < earlier_restarts {
-            self.restarted = Default::default();
+            self.restarted_crash_times = Default::default();
         }
 
         if unit.stop_requested || context.is_job {
-            self.since = None;
+            self.running_since = None;
             self.last_crash = None;
             return;
         }
@@ -91,35 +92,35 @@ impl RunHistory {
         let is_waiting = matches!(unit.activity, Activity::AutoRestart { .. });
         let is_down = is_waiting || unit.activity == Activity::Failed;
         if is_down {
-            self.was_planned = unit.last_exit == LastExit::Code(0) || context.ran_out_of_time;
+            self.was_exit_planned = unit.last_exit == LastExit::Code(0) || context.ran_out_of_time;
         }
-        if (is_down || was_restarted) && !self.was_planned {
+        if (is_down || was_restarted) && !self.was_exit_planned {
             self.note_crash(now);
         }
         if (is_waiting || was_restarted)
             && let Some(crash) = self.last_crash.take()
         {
-            push_newest(&mut self.restarted, crash);
+            push_newest(&mut self.restarted_crash_times, crash);
         }
 
         if unit.is_running() {
-            self.since = self.since.or(unit.active_since);
+            self.running_since = self.running_since.or(unit.active_since);
             self.last_crash = None;
         }
     }
 
     /// Records the length of the run that has just crashed. Does nothing if that crash is already recorded.
     fn note_crash(&mut self, now: Timestamp) {
-        let Some(since) = self.since.take() else { return };
+        let Some(since) = self.running_since.take() else { return };
         let ran = now.saturating_since(since);
 
-        push_newest(&mut self.crashed_after, ran);
+        push_newest(&mut self.crashed_run_lengths, ran);
         self.last_crash = (ran >= MIN_WORKING_RUN).then_some(now);
     }
 
     /// Since when the unit has run without a crash or a stop. `None` while it is down, and for a job.
     pub const fn running_since(&self) -> Option<Timestamp> {
-        self.since
+        self.running_since
     }
 
     pub const fn note(&self) -> Option<&UnitNote> {
@@ -145,22 +146,23 @@ impl RunHistory {
         self.is_triggered
     }
 
-    pub const fn excuse(&self) -> Option<ExcusedWait> {
-        self.excuse
+    pub const fn excused_wait(&self) -> Option<ExcusedWait> {
+        self.excused_wait
     }
 
     /// The longer of the unit's last two crashed runs, if its last three crashes form a loop.
     pub fn crash_loop_run_time(&self) -> Option<Duration> {
-        let [Some(_), Some(one), Some(other)] = self.crashed_after else { return None };
+        let [Some(_), Some(one), Some(other)] = self.crashed_run_lengths else { return None };
         let longest = one.max(other);
         (longest <= MAX_LOOP_RUN).then_some(longest)
     }
 
     /// Whether systemd has restarted the unit after [`Self::FREQUENT_CRASHES`] crashes within [`Self::CRASH_WINDOW`].
     pub fn crashes_often(&self, now: Timestamp) -> bool {
-        self.restarted[0].is_some_and(|first| now < first + Self::CRASH_WINDOW)
+        self.restarted_crash_times[0].is_some_and(|first| now < first + Self::CRASH_WINDOW)
     }
 
+    /// Whether the unit is a timer's job. Only a job has a success to track.
     pub const fn is_job(&self) -> bool {
         self.has_job_succeeded.is_some()
     }
@@ -268,7 +270,8 @@ mod tests {
     #[test]
     fn a_long_run_ends_a_crash_loop() {
         let run = Some(Duration::from_secs(40));
-        let mut runs = RunHistory { since: Some(Timestamp::ZERO), crashed_after: [run; 3], ..RunHistory::default() };
+        let mut runs =
+            RunHistory { running_since: Some(Timestamp::ZERO), crashed_run_lengths: [run; 3], ..RunHistory::default() };
         let unit = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
 
         for (seconds, expected) in [(300, run), (301, None)] {

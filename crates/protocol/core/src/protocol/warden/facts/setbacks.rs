@@ -13,16 +13,17 @@ const MIN_PUBLISH_TIME: Duration = Duration::from_secs(10);
 const MAX_SETBACKS: usize = 4;
 
 impl<C: StatementCodec> Warden<C> {
+    /// Records a repair event that the operator should hear of. Only the newest [`MAX_SETBACKS`] are kept.
     pub(in super::super) fn note_setback(&mut self, name: &SubjectName, kind: SetbackKind) {
         if !self.kernel.subjects().contains_key(name) {
             return;
         }
 
         let setback = Setback { serial: self.kernel.journal().head.seq, at: self.now(), kind };
-        let observed = self.tracked_facts_mut(name);
-        observed.setbacks.push(setback);
-        if observed.setbacks.len() > MAX_SETBACKS {
-            observed.setbacks.remove(0);
+        let tracked = self.tracked_facts_mut(name);
+        tracked.setbacks.push(setback);
+        if tracked.setbacks.len() > MAX_SETBACKS {
+            tracked.setbacks.remove(0);
         }
     }
 
@@ -37,20 +38,20 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(in super::super) fn forget_missing_executor(&mut self) {
-        for plan in self.kernel.plans_mut() {
-            plan.observed.obstacle.take_if(|obstacle| matches!(obstacle, RepairObstacle::NoExecutor(_)));
+        for proposer in self.kernel.proposer_states_mut() {
+            proposer.tracked.obstacle.take_if(|obstacle| matches!(obstacle, RepairObstacle::NoExecutor(_)));
         }
     }
 
     /// Records that the operator has resumed or approved the subject's repairs.
-    pub(in super::super) fn note_order(&mut self, name: &SubjectName) {
-        self.tracked_facts_mut(name).orders += 1;
+    pub(in super::super) fn count_operator_order(&mut self, name: &SubjectName) {
+        self.tracked_facts_mut(name).operator_order_count += 1;
     }
 
     /// Drops the obstacle of a subject that works, and those of its setbacks that no longer matter.
-    pub(super) fn expire_setbacks(&self, subject: &Subject, observed: &mut TrackedFacts) {
-        observed.obstacle = None;
-        observed.setbacks.retain(|setback| {
+    pub(super) fn expire_setbacks(&self, subject: &Subject, tracked: &mut TrackedFacts) {
+        tracked.obstacle = None;
+        tracked.setbacks.retain(|setback| {
             let lasts = match setback.kind {
                 SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => {
                     self.kernel.local_hold_on(&subject.name).is_some()

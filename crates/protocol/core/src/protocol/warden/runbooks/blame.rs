@@ -27,54 +27,56 @@ pub(super) struct BlamedStep {
 
 impl<C: StatementCodec> Warden<C> {
     /// A subject that was healthy before the step and fails now.
-    pub(super) fn newly_failing_subject(&self, open: &RunbookTransaction) -> Option<SubjectName> {
+    pub(super) fn newly_failing_subject(&self, transaction: &RunbookTransaction) -> Option<SubjectName> {
         // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
         // fixed k3s.
-        let is_for_k3s = self.subject(&open.runbook.subject).policy.kind == SubjectKind::K3s;
+        let is_for_k3s = self.subject(&transaction.runbook.subject).policy.kind == SubjectKind::K3s;
         let fails = |subject: &&Subject| {
             let is_excused = || {
                 (is_for_k3s && subject.policy.kind.persona().is_some())
                     || self.kernel.is_held_or_stopped(subject)
-                    || self.has_own_cause(subject, open)
+                    || self.has_unrelated_cause(subject, transaction)
             };
-            matches!(self.runbook_health(subject), SampledHealth::Failing | SampledHealth::Dead) && !is_excused()
+            matches!(self.health_for_runbooks(subject), SampledHealth::Failing | SampledHealth::Dead) && !is_excused()
         };
         let mut failing = self.subjects().filter(fails).map(|subject| subject.name.clone());
-        failing.find(|name| open.healthy_before.contains(&name.to_string()))
+        failing.find(|name| transaction.healthy_before.contains(&name.to_string()))
     }
 
-    /// Whether a quorum has found another cause for a subject's fault than the step of `open`: a CLI update, or the
-    /// precondition of one of its own runbooks.
-    fn has_own_cause(&self, subject: &Subject, open: &RunbookTransaction) -> bool {
+    /// Whether a quorum has found another cause for a subject's fault than the step of `transaction`: a CLI update, or
+    /// the precondition of one of its own runbooks.
+    fn has_unrelated_cause(&self, subject: &Subject, transaction: &RunbookTransaction) -> bool {
         let has_runbook =
             || self.kernel.runbooks().for_subject(&subject.name).any(|(index, _)| self.runbook_applies(subject, index));
-        subject.name != open.runbook.subject
+        subject.name != transaction.runbook.subject
             && (self.kernel.quorum_reports(subject, Attestation::blames_update) || has_runbook())
     }
 
-    /// Stops watching the other subjects that the step has not harmed.
-    pub(super) fn unwatch_healthy_subjects(&mut self, open: &RunbookTransaction) {
-        let others = self.subjects().filter(|other| other.name != open.runbook.subject);
-        let healthy = others.filter(|other| self.runbook_health(other) == SampledHealth::Healthy);
+    /// Removes the other subjects that are still healthy from the transaction's `healthy_before`, so that a later
+    /// failure of theirs is not blamed on its step.
+    pub(super) fn unwatch_healthy_subjects(&mut self, transaction: &RunbookTransaction) {
+        let others = self.subjects().filter(|other| other.name != transaction.runbook.subject);
+        let healthy = others.filter(|other| self.health_for_runbooks(other) == SampledHealth::Healthy);
         let healthy: Vec<_> = healthy.map(|other| other.name.to_string()).collect();
-        if let Some(watched) = self.kernel.healthy_before_mut(&open.runbook.name) {
+        if let Some(watched) = self.kernel.healthy_before_mut(&transaction.runbook.name) {
             watched.retain(|name| !healthy.contains(name));
         }
     }
 
-    /// Records that the step of `open` may have harmed another subject, so that [`Self::review_blame`] can check that
-    /// after the undo. Only an automatic runbook for a fault is recorded, and only if it has an undo.
-    pub(super) fn blame_step(&mut self, open: &RunbookTransaction, harmed: &SubjectName) {
-        if open.charged && open.had_fault() && !open.runbook.undo.is_empty() {
-            self.runbooks
+    /// Records that the step of `transaction` may have harmed another subject, so that the blame can be
+    /// checked after the undo. Only an automatic runbook for a fault is recorded, and only if it has an undo.
+    pub(super) fn blame_step(&mut self, transaction: &RunbookTransaction, harmed: &SubjectName) {
+        if transaction.charged && transaction.had_fault() && !transaction.runbook.undo.is_empty() {
+            self.runbook_proposer
                 .blamed
-                .insert(open.runbook.name.clone(), BlamedStep { harmed: harmed.clone(), undone_at: None });
+                .insert(transaction.runbook.name.clone(), BlamedStep { harmed: harmed.clone(), undone_at: None });
         }
     }
 
-    /// Lets the undone runbooks of a subject start again, if their undo has not helped the other subject.
-    pub(super) fn review_blame(&mut self) {
-        for (name, mut blame) in std::mem::take(&mut self.runbooks.blamed) {
+    /// Lets the undone runbooks of a subject start again, if the subject that they were blamed for harming still
+    /// fails [`RECOVERY_TIME`] after the undo. The blame is also forgotten once that subject is healthy.
+    pub(super) fn rearm_wrongly_blamed_runbooks(&mut self) {
+        for (name, mut blame) in std::mem::take(&mut self.runbook_proposer.blamed) {
             let Some(index) = self.kernel.runbooks().index_of(&name) else { continue };
             let applied = self.kernel.runbooks().saved.applied.clone();
             if applied.contains(&name) {
@@ -83,18 +85,18 @@ impl<C: StatementCodec> Warden<C> {
                 blame.undone_at = Some(self.now());
             }
 
-            match self.runbook_health(self.subject(&blame.harmed)) {
+            match self.health_for_runbooks(self.subject(&blame.harmed)) {
                 SampledHealth::Healthy => {}
                 SampledHealth::Failing | SampledHealth::Dead
                     if blame.undone_at.is_some_and(|at| self.now() >= at + RECOVERY_TIME) =>
                 {
-                    let subject = self.kernel.runbooks().list[index].subject.clone();
+                    let subject = self.kernel.runbooks().configured[index].subject.clone();
                     self.rearm_runbooks(|other| {
                         other.subject == subject && !other.undo.is_empty() && !applied.contains(&other.name)
                     });
                 }
                 _ => {
-                    self.runbooks.blamed.insert(name, blame);
+                    self.runbook_proposer.blamed.insert(name, blame);
                 }
             }
         }

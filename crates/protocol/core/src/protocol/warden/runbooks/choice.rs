@@ -2,18 +2,18 @@
 //!
 //! * A runbook that the operator requested goes first, then runbooks that need only their precondition check, then the
 //!   one that the models chose.
-//! * At most [`MAX_PER_EPISODE`] runbooks start automatically in an episode, each only once.
+//! * At most [`MAX_RUNBOOKS_PER_EPISODE`] runbooks start automatically in an episode, each only once.
 //!   Preventive runbooks are not counted, so that they cannot use up the attempts that a fault needs.
 
 use super::super::{Subject, Warden};
-use super::RunbookCase;
+use super::RunbookVoting;
 use super::limits::RunbookBlocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{RunbookEvent, RunbookMark, RunbookOrder};
 use crate::protocol::runbook::verification::SampledHealth;
-use crate::protocol::runbook::{ChosenBy, MAX_PER_EPISODE, Runbook};
+use crate::protocol::runbook::{ChosenBy, MAX_RUNBOOKS_PER_EPISODE, Runbook};
 use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
@@ -30,46 +30,46 @@ const ORDER_TTL: Duration = Duration::from_secs(60);
 impl<C: StatementCodec> Warden<C> {
     /// Opens or closes the voting on a subject's runbooks. Lets a runbook start automatically again once its problem
     /// has been gone for [`EPISODE_ENDS_AFTER`].
-    pub(super) fn update_runbook_case(&mut self, name: &SubjectName) {
+    pub(super) fn update_runbook_voting(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let now = self.now();
         let has_fault = self.is_beyond_ladder(subject);
         let indexes = self.kernel.runbooks().for_subject(name).map(|(index, _)| index);
         let applicable: Vec<_> = indexes.filter(|index| self.runbook_applies(subject, *index)).collect();
         let has_problem = has_fault || !applicable.is_empty();
-        let is_healthy = self.runbook_health(subject) == SampledHealth::Healthy;
+        let is_healthy = self.health_for_runbooks(subject) == SampledHealth::Healthy;
         let hangs = self.agreed_fault(subject) == Some(FaultClass::Hang);
 
         let solved = self.kernel.runbooks().for_subject(name).map(|(index, runbook)| {
             let is_marked =
-                self.kernel.runbooks().mark(runbook).is_some() && !self.kernel.runbooks().blocks_ladder(name);
-            (runbook.name.clone(), is_marked && self.is_solved(subject, index))
+                self.kernel.runbooks().runbook_mark(runbook).is_some() && !self.kernel.runbooks().blocks_ladder(name);
+            (runbook.name.clone(), is_marked && self.is_runbook_problem_solved(subject, index))
         });
         for (runbook, is_solved) in solved.collect::<Vec<_>>() {
             if !is_solved {
-                self.runbooks.solved_since.remove(&runbook);
+                self.runbook_proposer.solved_since.remove(&runbook);
                 continue;
             }
 
-            let solved_since = *self.runbooks.solved_since.entry(runbook.clone()).or_insert(now);
+            let solved_since = *self.runbook_proposer.solved_since.entry(runbook.clone()).or_insert(now);
             if now >= solved_since + EPISODE_ENDS_AFTER {
                 self.rearm_runbooks(|other| other.name == runbook);
             }
         }
 
-        let Some(case) = self.runbooks.cases.get_mut(name) else { return };
-        case.applied_at.extend(applicable.into_iter().map(|index| (index, now)));
+        let Some(voting) = self.runbook_proposer.votings.get_mut(name) else { return };
+        voting.last_applicable_at.extend(applicable.into_iter().map(|index| (index, now)));
         if !hangs {
-            case.hung_since = None;
-        } else if case.hung_since.is_none() {
-            case.hung_since = Some(now);
+            voting.hung_since = None;
+        } else if voting.hung_since.is_none() {
+            voting.hung_since = Some(now);
         }
 
-        match case.opened_at {
-            None if has_problem => self.reset_case_and_ballots(name, true),
-            Some(_) if has_problem => case.seen_at = now,
-            Some(_) if is_healthy && now >= case.seen_at + EPISODE_ENDS_AFTER => {
-                self.reset_case_and_ballots(name, false)
+        match voting.opened_at {
+            None if has_problem => self.reset_voting_and_ballots(name, true),
+            Some(_) if has_problem => voting.problem_seen_at = now,
+            Some(_) if is_healthy && now >= voting.problem_seen_at + EPISODE_ENDS_AFTER => {
+                self.reset_voting_and_ballots(name, false)
             }
             _ => {}
         }
@@ -77,16 +77,17 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Resets the voting on a subject's runbooks, and leaves it open if `is_open`. Discards the ballots and any
     /// question to the models, so that the agents check again.
-    pub(super) fn reset_case_and_ballots(&mut self, name: &SubjectName, is_open: bool) {
-        self.kernel.renew_ballots(name);
-        self.reset_runbook_case(name, is_open);
+    pub(super) fn reset_voting_and_ballots(&mut self, name: &SubjectName, is_open: bool) {
+        self.kernel.reset_ballot_box(name);
+        self.reset_runbook_voting(name, is_open);
     }
 
     /// Resets the voting on a subject's runbooks, but keeps the ballots. Leaves the voting open if `is_open`.
-    pub(super) fn reset_runbook_case(&mut self, name: &SubjectName, is_open: bool) {
+    pub(super) fn reset_runbook_voting(&mut self, name: &SubjectName, is_open: bool) {
         let now = self.now();
-        if let Some(case) = self.runbooks.cases.get_mut(name) {
-            *case = RunbookCase { opened_at: is_open.then_some(now), seen_at: now, ..RunbookCase::default() };
+        if let Some(voting) = self.runbook_proposer.votings.get_mut(name) {
+            *voting =
+                RunbookVoting { opened_at: is_open.then_some(now), problem_seen_at: now, ..RunbookVoting::default() };
         }
     }
 
@@ -98,7 +99,7 @@ impl<C: StatementCodec> Warden<C> {
                 .runbooks()
                 .for_subject(&runbook.subject)
                 .filter(|(_, other)| other.preventive == runbook.preventive);
-            alike.filter(|(_, other)| self.kernel.runbooks().mark(other) == Some(mark)).count()
+            alike.filter(|(_, other)| self.kernel.runbooks().runbook_mark(other) == Some(mark)).count()
         };
         // Do not start a runbook automatically on a service whose fault class is UNKNOWN. A service gets that class if
         // its probe has never passed, so the probe may be misconfigured and the service healthy.
@@ -107,8 +108,8 @@ impl<C: StatementCodec> Warden<C> {
         };
         runbook.chosen_by != ChosenBy::Operator
             && !self.kernel.subjects().get(&runbook.subject).is_some_and(is_doubtful)
-            && self.kernel.runbooks().mark(runbook).is_none()
-            && (runbook.preventive || count_marked(RunbookMark::Tried) < MAX_PER_EPISODE)
+            && self.kernel.runbooks().runbook_mark(runbook).is_none()
+            && (runbook.preventive || count_marked(RunbookMark::Tried) < MAX_RUNBOOKS_PER_EPISODE)
             // Observe mode only records what would have run. Stop after one runbook per fault, because really running
             // it might have fixed the fault.
             && (runbook.preventive || count_marked(RunbookMark::Observed) == 0)
@@ -127,9 +128,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Proposes the subject's first runbook that a quorum backs and that the limits allow. Asks the models first, if
     /// they have to choose.
     pub(super) fn choose_runbook(&mut self, name: &SubjectName) {
-        let RunbookCase { opened_at, hung_since, .. } = self.runbooks.cases[name];
+        let RunbookVoting { opened_at, hung_since, .. } = self.runbook_proposer.votings[name];
         let is_hang_too_recent = hung_since.is_some_and(|since| self.now() < since + MIN_HANG);
-        if opened_at.is_none() || is_hang_too_recent || self.kernel.runbooks().order.is_some() {
+        if opened_at.is_none() || is_hang_too_recent || self.kernel.runbooks().operator_order.is_some() {
             return;
         }
 
@@ -137,15 +138,15 @@ impl<C: StatementCodec> Warden<C> {
 
         let subject = self.subject(name);
         for index in [ChosenBy::Check, ChosenBy::Models].map(|by| self.candidate_runbooks(subject, by)).concat() {
-            let Some(proposal) = self.backed_proposal(subject, index) else { continue };
-            let runbook = &self.kernel.runbooks().list[index];
+            let Some(proposal) = self.quorum_backed_proposal(subject, index) else { continue };
+            let runbook = &self.kernel.runbooks().configured[index];
             // One runbook's limit need not stop the next, because preventive ones have their own.
             if self.check_runbook_limits(subject, runbook).is_err() {
                 continue;
             }
             match self.check_runbook_start(subject, runbook) {
                 Ok(()) => self.propose_runbook(name, &proposal),
-                Err(RunbookBlocker::FleetSlot) => self.runbooks.wants_slot = Some(name.clone()),
+                Err(RunbookBlocker::FleetSlot) => self.runbook_proposer.subject_awaiting_slot = Some(name.clone()),
                 Err(_) => {}
             }
             return;
@@ -154,7 +155,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Checks an order that has just arrived. Only one order may wait at a time.
     pub(in super::super) fn check_new_runbook_order(&self, order: &RunbookOrder) -> Result<(), String> {
-        if let Some((earlier, _)) = &self.kernel.runbooks().order {
+        if let Some((earlier, _)) = &self.kernel.runbooks().operator_order {
             return Err(format!("an order for runbook {} is still waiting for a slot", earlier.runbook));
         }
         self.check_runbook_order(order).map(drop)
@@ -166,7 +167,7 @@ impl<C: StatementCodec> Warden<C> {
 
         let name = &order.runbook;
         let index = self.kernel.runbooks().index_of(name).ok_or(UNKNOWN)?;
-        let runbook = &self.kernel.runbooks().list[index];
+        let runbook = &self.kernel.runbooks().configured[index];
         let subject = self.kernel.subjects().get(&runbook.subject).ok_or(UNKNOWN)?;
 
         if let Some(trouble) = self.journal_trouble() {
@@ -182,17 +183,20 @@ impl<C: StatementCodec> Warden<C> {
             return Err(format!("there is nothing to undo: runbook {name} has not run, or is already undone"));
         }
 
-        let free =
-            if order.undo { self.check_free_for_undo(runbook) } else { self.check_free_for_runbook(subject, runbook) };
-        free.map_err(|blocker| blocker.to_string())?;
+        let unblocked = if order.undo {
+            self.check_undo_unblocked(runbook)
+        } else {
+            self.check_runbook_unblocked(subject, runbook)
+        };
+        unblocked.map_err(|blocker| blocker.to_string())?;
         Ok((index, subject))
     }
 
     /// Runs or undoes the runbook that the operator ordered. The order waits while the executor is busy, or while it
     /// lacks a needed permission from the fleet. It is dropped if it expires or becomes invalid.
-    pub(super) fn follow_runbook_order(&mut self) {
-        let Some((order, ordered_at)) = self.kernel.runbooks().order.clone() else { return };
-        let why = match self.check_runbook_order(&order) {
+    pub(super) fn carry_out_runbook_order(&mut self) {
+        let Some((order, ordered_at)) = self.kernel.runbooks().operator_order.clone() else { return };
+        let drop_reason = match self.check_runbook_order(&order) {
             Err(why) => why,
             Ok((index, subject)) => {
                 let name = subject.name.clone();
@@ -201,7 +205,7 @@ impl<C: StatementCodec> Warden<C> {
                 let is_exempt = self.kernel.runbooks().may_act_on(&name)
                     || self.kernel.unit_reading(subject) != Some(UnitReading::Running);
                 let slots = if !order.undo {
-                    self.check_runbook_start(subject, &self.kernel.runbooks().list[index])
+                    self.check_runbook_start(subject, &self.kernel.runbooks().configured[index])
                 } else if is_exempt && !self.kernel.is_busy_for_command(subject) {
                     Ok(())
                 } else {
@@ -209,10 +213,11 @@ impl<C: StatementCodec> Warden<C> {
                 };
 
                 match slots {
-                    Ok(()) => return self.propose_order(&name, &order),
+                    Ok(()) => return self.propose_ordered_runbook(&name, &order),
                     Err(blocker) if self.now() >= ordered_at + ORDER_TTL => blocker.to_string(),
                     Err(blocker) => {
-                        self.runbooks.wants_slot = (blocker == RunbookBlocker::FleetSlot).then_some(name);
+                        self.runbook_proposer.subject_awaiting_slot =
+                            (blocker == RunbookBlocker::FleetSlot).then_some(name);
                         return;
                     }
                 }
@@ -221,13 +226,13 @@ impl<C: StatementCodec> Warden<C> {
 
         self.kernel.drop_runbook_order();
         if let Some(index) = self.kernel.runbooks().index_of(&order.runbook) {
-            let Runbook { name, subject, .. } = self.kernel.runbooks().list[index].clone();
+            let Runbook { name, subject, .. } = self.kernel.runbooks().configured[index].clone();
             self.kernel.record_runbook_event(
                 &subject,
                 Some(&name),
                 RunbookEvent::Expired(order),
                 ActionOutcome::Aborted,
-                &why,
+                &drop_reason,
             );
         }
     }

@@ -23,8 +23,9 @@ impl<C: StatementCodec> Warden<C> {
             .find(|class| self.kernel.quorum_reports(subject, |verdict| reported_fault(verdict) == Some(*class)))
     }
 
-    /// The subject's health, as it is used to choose and verify runbooks.
-    pub(super) fn runbook_health(&self, subject: &Subject) -> SampledHealth {
+    /// The subject's health, as it is used to choose and verify runbooks: `Dead` after a crash that systemd will not
+    /// restart, `Failing` if a quorum reports a fault, and `Healthy` if a quorum sees it work steadily.
+    pub(super) fn health_for_runbooks(&self, subject: &Subject) -> SampledHealth {
         let will_restart = subject.unit.is_some_and(|unit| matches!(unit.activity, Activity::AutoRestart { .. }));
         if self.kernel.has_crashed(subject) && !will_restart {
             return SampledHealth::Dead;
@@ -50,10 +51,15 @@ impl<C: StatementCodec> Warden<C> {
             EpisodeState::Held(_) => true,
             EpisodeState::Healthy | EpisodeState::Suspect => {
                 !class.is_votable()
-                    || self.is_held_back(subject)
+                    || self.is_ladder_step_withheld(subject)
                     || self.has_recorded_would_act(subject, class)
                     || self.kernel.is_crash_looping_service(subject)
-                    || self.kernel.runbooks().saved.transaction_chain(&subject.name).any(|open| open.charged)
+                    || self
+                        .kernel
+                        .runbooks()
+                        .saved
+                        .transaction_chain(&subject.name)
+                        .any(|transaction| transaction.charged)
             }
             EpisodeState::Unconfirmed { .. } => !class.is_votable(),
             _ => false,
@@ -65,18 +71,18 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn runbook_applies(&self, subject: &Subject, index: usize) -> bool {
         let is_idle = matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_));
         let may_prevent = || {
-            self.kernel.runbooks().list[index].preventive
+            self.kernel.runbooks().configured[index].preventive
                 && is_idle
-                && self.runbook_health(subject) == SampledHealth::Healthy
+                && self.health_for_runbooks(subject) == SampledHealth::Healthy
         };
         self.agreed_precondition(subject, index) == Some(true) && (self.is_beyond_ladder(subject) || may_prevent())
     }
 
     /// Whether the problem that runbook `index` addresses is gone. A quorum must see the subject healthy. A preventive
     /// runbook may start on a healthy subject, so a quorum must also find its precondition false.
-    pub(super) fn is_solved(&self, subject: &Subject, index: usize) -> bool {
-        self.runbook_health(subject) == SampledHealth::Healthy
-            && (!self.kernel.runbooks().list[index].preventive
+    pub(super) fn is_runbook_problem_solved(&self, subject: &Subject, index: usize) -> bool {
+        self.health_for_runbooks(subject) == SampledHealth::Healthy
+            && (!self.kernel.runbooks().configured[index].preventive
                 || self.agreed_precondition(subject, index) == Some(false))
     }
 
@@ -84,21 +90,21 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn agreed_precondition(&self, subject: &Subject, index: usize) -> Option<bool> {
         let is_agreed = |result: &bool| {
             let ballots =
-                self.kernel.counted_ballots(subject, |cast, _| cast.ballot.checks.get(&index) == Some(result));
-            self.kernel.voters_on(subject).count(ballots.into_keys()).is_quorum()
+                self.kernel.counted_ballots(subject, |verified, _| verified.ballot.checks.get(&index) == Some(result));
+            self.kernel.eligible_voters(subject).count(ballots.into_keys()).is_quorum()
         };
         [true, false].into_iter().find(is_agreed)
     }
 
     /// The proposal to start runbook `index`, if a quorum's ballots are for it now.
-    pub(super) fn backed_proposal(&self, subject: &Subject, index: usize) -> Option<RunbookProposal> {
+    pub(super) fn quorum_backed_proposal(&self, subject: &Subject, index: usize) -> Option<RunbookProposal> {
         // In a slow crash loop, wait for the next crash rather than change a unit that may work.
         if self.kernel.is_crash_looping_service(subject) && subject.crash_loop.may_have_ended(self.now()) {
             return None;
         }
 
-        let poll = self.runbooks.cases.get(&subject.name)?.poll.as_ref();
-        let choice = poll.and_then(|poll| poll.agreed_choice(&self.kernel.runbooks().list[index].name));
+        let poll = self.runbook_proposer.votings.get(&subject.name)?.poll.as_ref();
+        let choice = poll.and_then(|poll| poll.agreed_choice(&self.kernel.runbooks().configured[index].name));
         let proposal = RunbookProposal { index, class: self.agreed_fault_or_unknown(subject), choice };
         self.kernel.check_ballot_quorum(&proposal).is_ok().then_some(proposal)
     }

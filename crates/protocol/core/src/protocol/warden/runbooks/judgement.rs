@@ -34,7 +34,7 @@ use std::time::Duration;
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn judge_transactions(&mut self) {
         let newest_first = self.kernel.runbooks().saved.transactions.iter().rev();
-        for name in newest_first.map(|open| open.runbook.name.clone()).collect::<Vec<_>>() {
+        for name in newest_first.map(|transaction| transaction.runbook.name.clone()).collect::<Vec<_>>() {
             self.judge_transaction(&name);
         }
     }
@@ -42,73 +42,75 @@ impl<C: StatementCodec> Warden<C> {
     /// Verifies one open runbook, and keeps it, undoes it or leaves it in place once that can be decided. The table at
     /// the top of this module lists the cases.
     fn judge_transaction(&mut self, runbook: &str) {
-        let Some(open) = self.kernel.runbooks().saved.transaction(runbook).cloned() else { return };
-        let name = &open.runbook.subject;
+        let Some(transaction) = self.kernel.runbooks().saved.transaction(runbook).cloned() else { return };
+        let name = &transaction.runbook.subject;
         let is_command_running = self.kernel.runbooks().running_runbook(Some(name)).is_some();
-        let has_successor = self.kernel.runbooks().saved.later_in_chain(&open).is_some();
+        let has_successor = self.kernel.runbooks().saved.later_transaction_in_chain(&transaction).is_some();
         if is_command_running || has_successor {
             return;
         }
         let Some(subject) = self.kernel.subjects().get(name) else {
-            return self.leave_in_place(&open, "its subject is no longer configured");
+            return self.leave_runbook_in_place(&transaction, "its subject is no longer configured");
         };
 
-        let worse = self.newly_failing_subject(&open);
-        let sample = self.verification_sample(subject, &open.runbook, worse.is_some());
+        let newly_failing = self.newly_failing_subject(&transaction);
+        let sample = self.verification_sample(subject, &transaction.runbook, newly_failing.is_some());
         let is_stuck_starting = self.is_stuck_starting(subject);
-        let patience = self.confirmation_timeout(subject);
-        let verification = self.runbooks.verifications.entry(runbook.to_owned()).or_default();
-        let decision = verification.record_sample(self.kernel.now(), sample, open.runbook.verify, patience);
+        let timeout = self.confirmation_timeout(subject);
+        let verification = self.runbook_proposer.verifications.entry(runbook.to_owned()).or_default();
+        let decision = verification.record_sample(self.kernel.now(), sample, transaction.runbook.verify, timeout);
         let verification = *verification;
 
-        if verification.paused >= MAX_PAUSE {
-            return self.leave_in_place(&open, "the subject has been held or stopped for an hour");
+        if verification.paused_for >= MAX_PAUSE {
+            return self.leave_runbook_in_place(&transaction, "the subject has been held or stopped for an hour");
         }
-        if open.phase == TransactionPhase::UndoDue {
+        if transaction.phase == TransactionPhase::UndoDue {
             if !sample.is_paused && decision != Some(VerificationResult::Restarted) {
-                return self.undo_when_possible(&open);
+                return self.undo_when_possible(&transaction);
             }
             // The operator may be fixing the subject by hand, so check its health again first.
-            self.runbooks.verifications.remove(runbook);
-            return self.kernel.record_judgement(runbook, TransactionPhase::Verifying, open.failure);
+            self.runbook_proposer.verifications.remove(runbook);
+            return self.kernel.record_runbook_judgement(runbook, TransactionPhase::Verifying, transaction.failure);
         }
 
         // Undoing a fix that works is sure to do harm. So once the step has worked, stop blaming it for other subjects'
         // new faults.
-        if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && open.had_fault()) {
-            self.unwatch_healthy_subjects(&open);
+        if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && transaction.had_fault()) {
+            self.unwatch_healthy_subjects(&transaction);
         }
         let has_worked =
-            verification.has_worked || self.subject(name).plan.incidents.repairs.has_new_fault_since_repair();
+            verification.has_worked || self.subject(name).proposer.incidents.repairs.has_new_fault_since_repair();
         if sample.is_failing()
-            && self.is_original_fault_gone(&open)
-            && (has_worked || self.has_uncovered_empty_key(&open))
+            && self.is_original_fault_gone(&transaction)
+            && (has_worked || self.has_repairable_empty_key(&transaction))
         {
             let sign = if has_worked { "worked after it" } else { "also has an empty key" };
             let why = format!("{name} {sign}, and its next failure is handled as a new fault");
-            return self.end_chain(&open, RunbookEvent::Left, ActionOutcome::Unconfirmed, &why);
+            return self.end_runbook_chain(&transaction, RunbookEvent::Left, ActionOutcome::Unconfirmed, &why);
         }
 
         let failure = match decision {
-            Some(VerificationResult::Keep) if open.failure.is_some() => {
-                return self.leave_in_place(&open, "the subject has recovered since");
+            Some(VerificationResult::Keep) if transaction.failure.is_some() => {
+                return self.leave_runbook_in_place(&transaction, "the subject has recovered since");
             }
-            Some(VerificationResult::Keep) => return self.end_chain(&open, RunbookEvent::Kept, ActionOutcome::Ok, ""),
+            Some(VerificationResult::Keep) => {
+                return self.end_runbook_chain(&transaction, RunbookEvent::Kept, ActionOutcome::Ok, "");
+            }
             Some(VerificationResult::Worse) => {
-                let Some(harmed) = worse else { return };
-                self.blame_step(&open, &harmed);
+                let Some(harmed) = newly_failing else { return };
+                self.blame_step(&transaction, &harmed);
                 format!("{harmed} began to fail after it")
             }
             Some(VerificationResult::Unconfirmed) => "no quorum confirmed that it helped".to_owned(),
             Some(VerificationResult::NotHelped) => format!("{name} did not recover"),
             Some(VerificationResult::Restarted) => {
                 return self.handle_runbook_failure(
-                    &open,
+                    &transaction,
                     format!("{name} still failed when it was restarted by hand"),
                     None,
                 );
             }
-            None if verification.has_new_run() && self.has_quorum_for_other_runbook(&open) => {
+            None if verification.has_new_run() && self.has_quorum_for_other_runbook(&transaction) => {
                 format!("{name} still failed, and another runbook applied")
             }
             None if sample.is_paused || !sample.is_failing() => return,
@@ -116,40 +118,43 @@ impl<C: StatementCodec> Warden<C> {
             None if verification.keeps_crashing() => format!("{name} kept crashing"),
             None => return,
         };
-        self.handle_runbook_failure(&open, failure, decision);
+        self.handle_runbook_failure(&transaction, failure, decision);
     }
 
-    /// Records that a step has not helped, which lets the next runbook start. With a `decision`, its undo is due too.
+    /// Records that a step has not helped, which lets the next runbook start. With a `decision`, its undo becomes due
+    /// too, unless another runbook is expected to run first. If its undo's result was lost, holds the subject.
     fn handle_runbook_failure(
         &mut self,
-        open: &RunbookTransaction,
+        transaction: &RunbookTransaction,
         failure: String,
         decision: Option<VerificationResult>,
     ) {
-        let Runbook { name, subject, preventive, .. } = &open.runbook;
-        if open.failure.is_none() {
-            self.kernel.record_judgement(name, open.phase, Some(failure.clone()));
-            self.reset_case_and_ballots(subject, true);
+        let Runbook { name, subject, preventive, .. } = &transaction.runbook;
+        if transaction.failure.is_none() {
+            self.kernel.record_runbook_judgement(name, transaction.phase, Some(failure.clone()));
+            self.reset_voting_and_ballots(subject, true);
         }
         let Some(decision) = decision else { return };
-        if open.phase == TransactionPhase::UndoLost {
-            return self.give_up_undo(open, &format!("its result was lost, and {failure}"));
+        if transaction.phase == TransactionPhase::UndoLost {
+            return self.give_up_undo(transaction, &format!("its result was lost, and {failure}"));
         }
 
-        let may_be_followed = decision != VerificationResult::Worse && open.charged && !preventive;
-        if !(may_be_followed && self.runbook_may_start(subject)) {
-            self.kernel.record_judgement(name, TransactionPhase::UndoDue, Some(failure));
+        let may_be_followed = decision != VerificationResult::Worse && transaction.charged && !preventive;
+        if !(may_be_followed && self.is_runbook_start_likely(subject)) {
+            self.kernel.record_runbook_judgement(name, TransactionPhase::UndoDue, Some(failure));
             self.judge_transaction(name);
         }
     }
 
     /// Whether a quorum backs another runbook for the subject's fault. Preventive runbooks are left out on both sides.
-    fn has_quorum_for_other_runbook(&self, open: &RunbookTransaction) -> bool {
-        let subject = self.subject(&open.runbook.subject);
+    fn has_quorum_for_other_runbook(&self, transaction: &RunbookTransaction) -> bool {
+        let subject = self.subject(&transaction.runbook.subject);
         let is_backed_repair = |index: usize| {
-            !self.kernel.runbooks().list[index].preventive && self.backed_proposal(subject, index).is_some()
+            !self.kernel.runbooks().configured[index].preventive
+                && self.quorum_backed_proposal(subject, index).is_some()
         };
-        !open.runbook.preventive && self.candidate_runbooks(subject, ChosenBy::Check).into_iter().any(is_backed_repair)
+        !transaction.runbook.preventive
+            && self.candidate_runbooks(subject, ChosenBy::Check).into_iter().any(is_backed_repair)
     }
 
     /// How long to wait for a quorum to confirm a recovery.
@@ -161,17 +166,24 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The subject's present condition, as input to the verification of `runbook`.
     fn verification_sample(&self, subject: &Subject, runbook: &Runbook, is_worse: bool) -> VerificationSample {
-        let is_solved =
-            || self.kernel.runbooks().index_of(&runbook.name).is_none_or(|index| self.is_solved(subject, index));
+        let is_solved = || {
+            self.kernel
+                .runbooks()
+                .index_of(&runbook.name)
+                .is_none_or(|index| self.is_runbook_problem_solved(subject, index))
+        };
         // While k3s starts, the agents still report its crash loop from before the step. After a lost result, the
         // step's command may still be running.
         let is_too_early = self.now() < self.kernel.runbooks().interrupted_until
             || subject.unit.is_some_and(|unit| unit.activity == Activity::Activating || unit.job_pending);
-        let health = match self.runbook_health(subject) {
-            _ if self.is_stuck_starting(subject) => SampledHealth::Failing,
-            SampledHealth::Healthy if !is_solved() => SampledHealth::Unknown,
-            SampledHealth::Failing | SampledHealth::Dead if is_too_early => SampledHealth::Unknown,
-            health => health,
+        let health = if self.is_stuck_starting(subject) {
+            SampledHealth::Failing
+        } else {
+            match self.health_for_runbooks(subject) {
+                SampledHealth::Healthy if !is_solved() => SampledHealth::Unknown,
+                SampledHealth::Failing | SampledHealth::Dead if is_too_early => SampledHealth::Unknown,
+                health => health,
+            }
         };
         let is_paused = self.kernel.is_stopping() || self.kernel.is_held_or_stopped(subject);
         VerificationSample {
@@ -192,16 +204,16 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the runbook's precondition is now false, so that the fault which its step fixed is still gone. An undo
     /// would then only add the old fault to the new one.
-    fn is_original_fault_gone(&self, open: &RunbookTransaction) -> bool {
-        let subject = self.subject(&open.runbook.subject);
-        let index = self.kernel.runbooks().index_of(&open.runbook.name);
-        open.had_fault() && index.is_some_and(|index| self.agreed_precondition(subject, index) == Some(false))
+    fn is_original_fault_gone(&self, transaction: &RunbookTransaction) -> bool {
+        let subject = self.subject(&transaction.runbook.subject);
+        let index = self.kernel.runbooks().index_of(&transaction.runbook.name);
+        transaction.had_fault() && index.is_some_and(|index| self.agreed_precondition(subject, index) == Some(false))
     }
 
     /// Whether k3s now fails on an empty key that an untried ladder step can move aside, and no undo is lost by letting
     /// the ladder do so. One power cut can empty several files.
-    fn has_uncovered_empty_key(&self, open: &RunbookTransaction) -> bool {
-        let subject = self.subject(&open.runbook.subject);
+    fn has_repairable_empty_key(&self, transaction: &RunbookTransaction) -> bool {
+        let subject = self.subject(&transaction.runbook.subject);
         let mut steps = (0..).map(Rung).zip(&subject.policy.ladder);
 
         !self.kernel.runbooks().may_act_on(&subject.name)
@@ -212,20 +224,25 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Proposes the runbook's undo once a slot is free. If no undo can run, ends the transaction instead.
-    fn undo_when_possible(&mut self, open: &RunbookTransaction) {
-        let Runbook { name, subject, undo, .. } = &open.runbook;
+    fn undo_when_possible(&mut self, transaction: &RunbookTransaction) {
+        let Runbook { name, subject, undo, .. } = &transaction.runbook;
         if self.kernel.is_busy_for_command(self.subject(subject)) || self.now() < self.kernel.runbooks().retry_from {
             return;
         }
 
+        if undo.is_empty() {
+            return self.leave_runbook_in_place(transaction, "it has no undo");
+        }
+        if self.policy.mode == Mode::Observe {
+            return self.leave_runbook_in_place(transaction, "the node is now in observe mode");
+        }
+
         let is_same = |runbook: &Runbook| (&runbook.name, &runbook.subject, &runbook.undo) == (name, subject, undo);
-        match self.kernel.runbooks().list.iter().position(is_same) {
-            _ if undo.is_empty() => self.leave_in_place(open, "it has no undo"),
-            _ if self.policy.mode == Mode::Observe => self.leave_in_place(open, "the node is now in observe mode"),
+        match self.kernel.runbooks().configured.iter().position(is_same) {
             Some(index) => self.propose_undo(subject, index),
             None => {
                 self.give_up_undo(
-                    open,
+                    transaction,
                     &format!("the configuration no longer has its undo command: {}", undo.join(" ")),
                 );
             }
@@ -233,13 +250,13 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Ends a transaction whose undo has failed or cannot run, holds its subject, and records the failure.
-    fn give_up_undo(&mut self, open: &RunbookTransaction, why: &str) {
-        self.kernel.give_up_undo(&open.runbook.name);
-        self.runbooks.verifications.remove(&open.runbook.name);
-        self.note_runbook_failure(open, UndoResult::Failed(self.runbooks.quoted(why)));
+    fn give_up_undo(&mut self, transaction: &RunbookTransaction, why: &str) {
+        self.kernel.give_up_undo(&transaction.runbook.name);
+        self.runbook_proposer.verifications.remove(&transaction.runbook.name);
+        self.note_runbook_failure(transaction, UndoResult::Failed(self.runbook_proposer.quoted(why)));
         self.kernel.record_runbook_event(
-            &open.runbook.subject,
-            Some(&open.runbook.name),
+            &transaction.runbook.subject,
+            Some(&transaction.runbook.name),
             RunbookEvent::UndoRan,
             ActionOutcome::Failed,
             why,
@@ -247,30 +264,40 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Ends a runbook's run without undoing its step. The step is not known to have helped.
-    fn leave_in_place(&mut self, open: &RunbookTransaction, because: &str) {
-        let Runbook { name, subject, preventive, .. } = &open.runbook;
+    fn leave_runbook_in_place(&mut self, transaction: &RunbookTransaction, because: &str) {
+        let Runbook { name, subject, preventive, .. } = &transaction.runbook;
         self.kernel.close_runbook(name);
-        let verification = self.runbooks.verifications.remove(name).unwrap_or_default();
+        let verification = self.runbook_proposer.verifications.remove(name).unwrap_or_default();
         // Nothing has changed on the node, so what was seen counts for the previous step too.
         if !preventive && let Some(previous) = self.kernel.runbooks().saved.transaction_chain(subject).next_back() {
-            self.runbooks.verifications.insert(previous.runbook.name.clone(), verification);
+            self.runbook_proposer.verifications.insert(previous.runbook.name.clone(), verification);
         }
 
-        let outcome = if open.failure.is_some() { ActionOutcome::Failed } else { ActionOutcome::Unconfirmed };
-        let why = match &open.failure {
+        let outcome = if transaction.failure.is_some() { ActionOutcome::Failed } else { ActionOutcome::Unconfirmed };
+        let why = match &transaction.failure {
             Some(failure) => format!("{failure}, and {because}"),
             None => because.to_owned(),
         };
         self.kernel.record_runbook_event(subject, Some(name), RunbookEvent::Left, outcome, &why);
 
-        let undo = if open.phase == TransactionPhase::UndoLost { UndoResult::Interrupted } else { UndoResult::Skipped };
-        self.note_runbook_failure(open, undo(because.to_owned()));
+        let undo = if transaction.phase == TransactionPhase::UndoLost {
+            UndoResult::Interrupted(because.to_owned())
+        } else {
+            UndoResult::Skipped(because.to_owned())
+        };
+        self.note_runbook_failure(transaction, undo);
     }
 
     /// Ends a runbook after which the subject worked, and the earlier ones of its chain. Those end first, so that a
     /// power cut in between leaves the newest one to be verified again.
-    fn end_chain(&mut self, open: &RunbookTransaction, event: RunbookEvent, outcome: ActionOutcome, why: &str) {
-        let Runbook { name, subject, preventive, .. } = &open.runbook;
+    fn end_runbook_chain(
+        &mut self,
+        transaction: &RunbookTransaction,
+        event: RunbookEvent,
+        outcome: ActionOutcome,
+        why: &str,
+    ) {
+        let Runbook { name, subject, preventive, .. } = &transaction.runbook;
         let chain = self.kernel.runbooks().saved.transaction_chain(subject).map(|other| other.runbook.name.clone());
         for earlier in chain.filter(|other| other != name && !preventive).collect::<Vec<_>>() {
             self.close_transaction(&earlier);
@@ -280,17 +307,17 @@ impl<C: StatementCodec> Warden<C> {
 
         self.close_transaction(name);
         self.rearm_runbooks(|other| {
-            other.name == *name || (open.had_fault() && other.subject == *subject && !other.preventive)
+            other.name == *name || (transaction.had_fault() && other.subject == *subject && !other.preventive)
         });
         self.kernel.record_runbook_event(subject, Some(name), event, outcome, why);
-        self.reset_case_and_ballots(subject, false);
+        self.reset_voting_and_ballots(subject, false);
 
         // A ladder step may be under way beside a preventive runbook.
         if self.subject(subject).state.class().is_none() {
-            if open.had_fault() {
-                let plan = self.plan_mut(subject);
-                plan.unjudged = None;
-                plan.retries = None;
+            if transaction.had_fault() {
+                let proposer = self.proposer_state_mut(subject);
+                proposer.unjudged_step = None;
+                proposer.retries = None;
                 self.enter_state(subject, EpisodeState::Healthy, StateReason::RunbookHelped);
                 self.kernel.refund_ladder(subject);
             }
@@ -299,7 +326,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn close_transaction(&mut self, runbook: &str) {
-        self.runbooks.verifications.remove(runbook);
+        self.runbook_proposer.verifications.remove(runbook);
         self.kernel.close_runbook(runbook);
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum RunbookBlocker {
     #[error("starting {0} would start or stop another unit against the operator's will")]
     SideEffect(SubjectName),
     #[error("runbook {0} has not finished")]
-    Transaction(String),
+    UnfinishedRunbook(String),
     #[error("repairs are frozen because the host may be at fault")]
     Frozen,
     #[error(transparent)]
@@ -43,15 +43,17 @@ pub(super) enum RunbookBlocker {
 
 impl RunbookBlocker {
     /// Whether a limit is reached, so that only the operator can start the runbook.
-    pub(super) const fn is_limit(&self) -> bool {
+    pub(super) const fn is_limit_reached(&self) -> bool {
         matches!(self, Self::Denied(ProposalDenial::Budget(_) | ProposalDenial::PreventiveLimit) | Self::LastRepair)
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Checks the limits on runbooks that start automatically.
+    /// Checks that a runbook may start automatically: no other runbook, hold or freeze is in the way, it would not
+    /// start or stop another unit, and its budgets and cool-down allow it. The day's last repair is kept for a real
+    /// fault.
     pub(super) fn check_runbook_limits(&self, subject: &Subject, runbook: &Runbook) -> Result<(), RunbookBlocker> {
-        self.check_free_for_runbook(subject, runbook)?;
+        self.check_runbook_unblocked(subject, runbook)?;
         if self.active_restraint(subject).is_some_and(|restraint| restraint.protects_other_unit()) {
             return Err(RunbookBlocker::SideEffect(subject.name.clone()));
         }
@@ -65,8 +67,8 @@ impl<C: StatementCodec> Warden<C> {
 
         let left_today =
             subject.policy.budget.per_day.saturating_sub(subject.ledger.steps_today(self.kernel.total_uptime()));
-        let takes_last_repair = left_today == 1 && self.kernel.runbook_cost(runbook).counts_towards_per_day();
-        if takes_last_repair && self.runbook_health(subject) == SampledHealth::Healthy {
+        let takes_last_repair = left_today == 1 && self.kernel.runbook_cost(runbook).counts_towards_daily_limit();
+        if takes_last_repair && self.health_for_runbooks(subject) == SampledHealth::Healthy {
             return Err(RunbookBlocker::LastRepair);
         }
         Ok(self.kernel.check_runbook_cool_down(subject, runbook)?)
@@ -74,29 +76,29 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Checks that no unfinished runbook is in the way, and that the operator has not held, stopped, disabled or masked
     /// the subject.
-    pub(super) fn check_free_for_runbook(&self, subject: &Subject, runbook: &Runbook) -> Result<(), RunbookBlocker> {
-        let is_in_the_way = |open: &&RunbookTransaction| {
-            let may_be_followed = open.phase == TransactionPhase::Verifying && open.failure.is_some();
-            open.runbook.name == runbook.name || (open.blocks_ladder() && !may_be_followed)
+    pub(super) fn check_runbook_unblocked(&self, subject: &Subject, runbook: &Runbook) -> Result<(), RunbookBlocker> {
+        let is_in_the_way = |transaction: &&RunbookTransaction| {
+            let may_be_followed = transaction.phase == TransactionPhase::Verifying && transaction.failure.is_some();
+            transaction.runbook.name == runbook.name || (transaction.blocks_ladder() && !may_be_followed)
         };
         match self.kernel.runbooks().saved.transactions_on(&subject.name).find(is_in_the_way) {
-            Some(open) => Err(RunbookBlocker::Transaction(open.runbook.name.clone())),
+            Some(transaction) => Err(RunbookBlocker::UnfinishedRunbook(transaction.runbook.name.clone())),
             None if self.kernel.is_held_or_stopped(subject) => Err(RunbookBlocker::Operator(subject.name.clone())),
             None => Ok(()),
         }
     }
 
-    /// Checks that the operator may undo a runbook. A hold is no obstacle, because a failed undo places one and the
-    /// operator must be able to retry.
-    pub(super) fn check_free_for_undo(&self, runbook: &Runbook) -> Result<(), RunbookBlocker> {
+    /// Checks that the operator may undo a runbook: no newer runbook of its chain is still open. A hold is no obstacle,
+    /// because a failed undo places one and the operator must be able to retry.
+    pub(super) fn check_undo_unblocked(&self, runbook: &Runbook) -> Result<(), RunbookBlocker> {
         let saved = &self.kernel.runbooks().saved;
         let newer = match saved.transaction(&runbook.name) {
-            Some(open) => saved.later_in_chain(open),
+            Some(transaction) => saved.later_transaction_in_chain(transaction),
             None if !saved.has_space_for(runbook, []) => return Err(RunbookBlocker::TooManyOpen),
             None => saved.transaction_chain(&runbook.subject).next_back(),
         };
         match newer {
-            Some(open) => Err(RunbookBlocker::Transaction(open.runbook.name.clone())),
+            Some(transaction) => Err(RunbookBlocker::UnfinishedRunbook(transaction.runbook.name.clone())),
             None => Ok(()),
         }
     }
@@ -122,7 +124,7 @@ impl<C: StatementCodec> Warden<C> {
 
         if self.kernel.is_busy_for_command(subject) || !is_unit_ready {
             Err(RunbookBlocker::Busy)
-        } else if is_running && self.policy.mode == Mode::Act && self.lacks_grant(subject) {
+        } else if is_running && self.policy.mode == Mode::Act && self.lacks_slot_grant(subject) {
             Err(RunbookBlocker::FleetSlot)
         } else {
             Ok(())

@@ -14,7 +14,7 @@ use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ChosenBy;
 use crate::protocol::runbook::entry::{RunbookEvent, RunbookMark};
 use crate::protocol::runbook::question::{
-    ANSWER_LIMIT, EvidenceNote, ModelAnswer, ModelQuestion, NONE, OfferedRunbook,
+    EvidenceNote, MODEL_ANSWER_TIMEOUT, ModelAnswer, ModelQuestion, NO_RUNBOOK_ANSWER, OfferedRunbook,
 };
 use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, VendorId};
@@ -32,23 +32,24 @@ const EXPLANATION_BYTES: usize = 450;
 #[derive(Clone, Debug, Hash)]
 pub(super) struct ModelPoll {
     pub(super) question: ModelQuestion,
-    pub(super) digest: String,
+    pub(super) question_digest: String,
     /// The time from which timeouts are measured. At first it is when the question was asked. Once the models agree, it
     /// is the last time that a quorum of the agents' ballots supported their choice.
-    since: Timestamp,
+    timeout_from: Timestamp,
     /// The answer of each persona that was asked; `None` until it arrives.
     pub(super) answers: BTreeMap<String, Option<ModelAnswer>>,
-    pub(super) agreed: Option<String>,
+    pub(super) agreed_runbook: Option<String>,
 }
 
 impl ModelPoll {
     /// Stores a persona's first answer to this question, unless the models have already agreed. A choice that was not
     /// on offer is stored as invalid.
     pub(super) fn record_answer(&mut self, persona: &PersonaId, answer: &ModelAnswer) {
-        let is_offered = |name: &String| name == NONE || self.question.runbooks.iter().any(|offer| offer.name == *name);
+        let is_offered =
+            |name: &String| name == NO_RUNBOOK_ANSWER || self.question.runbooks.iter().any(|offer| offer.name == *name);
         if let Some(first @ None) = self.answers.get_mut(persona.as_str())
-            && answer.question == self.digest
-            && self.agreed.is_none()
+            && answer.question == self.question_digest
+            && self.agreed_runbook.is_none()
         {
             *first = Some(ModelAnswer { runbook: answer.runbook.clone().filter(is_offered), ..answer.clone() });
         }
@@ -62,12 +63,12 @@ impl ModelPoll {
 
     /// The models' choice, as the kernel needs it to count the ballots. `None` unless they have agreed on this runbook.
     pub(super) fn agreed_choice(&self, runbook: &str) -> Option<ModelChoice> {
-        if self.agreed.as_deref() != Some(runbook) {
+        if self.agreed_runbook.as_deref() != Some(runbook) {
             return None;
         }
 
         let personas = self.personas_choosing(runbook).cloned().collect();
-        Some(ModelChoice { question: self.digest.clone(), personas })
+        Some(ModelChoice { question: self.question_digest.clone(), personas })
     }
 
     /// The runbook that a quorum of models chose. `None` if there is none, or if another quorum agrees on a different
@@ -82,7 +83,7 @@ impl ModelPoll {
         let mut agreed = choices.filter(has_quorum);
         let first = agreed.next()?;
         let is_only_choice = agreed.all(|other| other == first);
-        if first == NONE || !is_only_choice {
+        if first == NO_RUNBOOK_ANSWER || !is_only_choice {
             return None;
         }
         Some(first.clone())
@@ -95,21 +96,22 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn consult_models(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let now = self.now();
-        let Some(poll) = &self.runbooks.cases[name].poll else { return self.ask_models(name) };
+        let Some(poll) = &self.runbook_proposer.votings[name].poll else { return self.ask_models(name) };
         let offered: Vec<_> = poll.question.runbooks.iter().map(|offer| offer.name.clone()).collect();
         let agreed = poll.winning_runbook(self.kernel.roster());
 
-        if let Some(index) = poll.agreed.as_ref().and_then(|agreed| self.kernel.runbooks().index_of(agreed)) {
-            if self.backed_proposal(subject, index).is_none() {
-                if now >= poll.since + ANSWER_LIMIT {
+        // Once the models have agreed, their choice stands while the agents back it. Until then, wait for the answers.
+        if let Some(index) = poll.agreed_runbook.as_ref().and_then(|agreed| self.kernel.runbooks().index_of(agreed)) {
+            if self.quorum_backed_proposal(subject, index).is_none() {
+                if now >= poll.timeout_from + MODEL_ANSWER_TIMEOUT {
                     let why = format!("The agents no longer confirm the models' choice. {}", self.answers_text(poll));
                     self.decline_runbooks(name, offered, why);
                 }
                 return;
             }
         } else {
-            let limit = if agreed.is_some() { STRAGGLER_WAIT } else { ANSWER_LIMIT };
-            if poll.answers.values().any(Option::is_none) && now < poll.since + limit {
+            let limit = if agreed.is_some() { STRAGGLER_WAIT } else { MODEL_ANSWER_TIMEOUT };
+            if poll.answers.values().any(Option::is_none) && now < poll.timeout_from + limit {
                 return;
             }
 
@@ -124,9 +126,9 @@ impl<C: StatementCodec> Warden<C> {
             self.kernel.record_runbook_event(name, agreed.as_deref(), event, ActionOutcome::Unconfirmed, "");
         }
 
-        if let Some(poll) = self.runbooks.cases.get_mut(name).and_then(|case| case.poll.as_mut()) {
-            poll.agreed = agreed;
-            poll.since = now;
+        if let Some(poll) = self.runbook_proposer.votings.get_mut(name).and_then(|voting| voting.poll.as_mut()) {
+            poll.agreed_runbook = agreed;
+            poll.timeout_from = now;
         }
     }
 
@@ -136,7 +138,7 @@ impl<C: StatementCodec> Warden<C> {
         let offered = self.candidate_runbooks(subject, ChosenBy::Models);
         let could_start = |index: &usize| {
             matches!(
-                self.check_runbook_limits(subject, &self.kernel.runbooks().list[*index]),
+                self.check_runbook_limits(subject, &self.kernel.runbooks().configured[*index]),
                 Ok(()) | Err(RunbookBlocker::Denied(ProposalDenial::CoolDown))
             )
         };
@@ -146,10 +148,11 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let members = self.members_to_ask(subject);
-        let count @ VendorCount { voted, required } = self.kernel.other_vendors(subject).count(members.keys());
+        let count @ VendorCount { voted, required } = self.kernel.vendors_except_own(subject).count(members.keys());
         if !count.is_quorum() {
-            if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now() >= at + STRAGGLER_WAIT) {
-                let names = offered.iter().map(|index| self.kernel.runbooks().list[*index].name.clone()).collect();
+            if self.runbook_proposer.votings[name].opened_at.is_some_and(|at| self.now() >= at + STRAGGLER_WAIT) {
+                let names =
+                    offered.iter().map(|index| self.kernel.runbooks().configured[*index].name.clone()).collect();
                 let why = format!("No model was asked: {voted} of the {required} required vendors are healthy");
                 self.decline_runbooks(name, names, why);
             }
@@ -167,13 +170,13 @@ impl<C: StatementCodec> Warden<C> {
         );
 
         let answers = members.into_values().map(|persona| (persona, None)).collect();
-        if let Some(case) = self.runbooks.cases.get_mut(name) {
-            case.poll = Some(ModelPoll {
-                digest: question.digest(),
+        if let Some(voting) = self.runbook_proposer.votings.get_mut(name) {
+            voting.poll = Some(ModelPoll {
+                question_digest: question.digest(),
                 question,
-                since: self.kernel.now(),
+                timeout_from: self.kernel.now(),
                 answers,
-                agreed: None,
+                agreed_runbook: None,
             });
         }
     }
@@ -181,11 +184,11 @@ impl<C: StatementCodec> Warden<C> {
     /// Stops `runbooks` from starting automatically for the rest of the episode. The operator can still run them.
     pub(super) fn decline_runbooks(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String) {
         for runbook in runbooks {
-            self.kernel.marks_mut().entry(runbook).or_insert(RunbookMark::Declined);
+            self.kernel.runbook_marks_mut().entry(runbook).or_insert(RunbookMark::Declined);
         }
-        if let Some(case) = self.runbooks.cases.get_mut(name) {
-            case.poll = None;
-            case.declined_because = Some(why);
+        if let Some(voting) = self.runbook_proposer.votings.get_mut(name) {
+            voting.poll = None;
+            voting.declined_because = Some(why);
         }
     }
 
@@ -196,8 +199,8 @@ impl<C: StatementCodec> Warden<C> {
                 && self.kernel.quorum_reports(wrapper, |verdict| verdict.verdict == Verdict::Up)
         };
         let healthy = self.kernel.agents().iter().filter(|(persona, agent)| {
-            self.kernel.other_vendors(subject).includes(&agent.vendor)
-                && self.is_live(agent, self.now())
+            self.kernel.vendors_except_own(subject).includes(&agent.vendor)
+                && self.is_agent_live(agent, self.now())
                 && self.kernel.subjects().get(&SubjectName::wrapper(persona)).is_some_and(is_up)
         });
         healthy.map(|(persona, agent)| (agent.vendor.clone(), persona.to_string())).collect()
@@ -207,18 +210,20 @@ impl<C: StatementCodec> Warden<C> {
     fn build_question(&self, subject: &Subject, offered: &[usize], nonce: String) -> ModelQuestion {
         let steps = (0..).zip(&subject.policy.ladder).filter(|(number, _)| subject.ledger.has_tried(Rung(*number)));
         let store = self.kernel.runbooks();
-        let runbooks =
-            store.for_subject(&subject.name).filter(|(_, runbook)| store.mark(runbook) == Some(RunbookMark::Tried));
+        let runbooks = store
+            .for_subject(&subject.name)
+            .filter(|(_, runbook)| store.runbook_mark(runbook) == Some(RunbookMark::Tried));
         let tried = steps.map(|(_, step)| step.action.kind().to_string());
 
         let offer = |index: &usize| {
-            let runbook = self.kernel.runbooks().list[*index].clone();
+            let runbook = self.kernel.runbooks().configured[*index].clone();
             OfferedRunbook { has_undo: !runbook.undo.is_empty(), name: runbook.name, description: runbook.description }
         };
 
         let reason =
             Reason::ALL.iter().find(|why| self.kernel.quorum_reports(subject, |verdict| verdict.reason == **why));
-        let notes = self.kernel.counted_ballots(subject, |_, _| true).into_values().flat_map(|cast| cast.notes.clone());
+        let notes =
+            self.kernel.counted_ballots(subject, |_, _| true).into_values().flat_map(|ballot| ballot.notes.clone());
         let exit = subject.unit.map(|unit| unit.last_exit);
 
         ModelQuestion {
@@ -243,7 +248,7 @@ impl<C: StatementCodec> Warden<C> {
         let describe = |(persona, answer): (&String, &Option<ModelAnswer>)| {
             let Some(ModelAnswer { runbook, why, .. }) = answer else { return format!("{persona}: no answer") };
             let start = &why[..why.floor_char_boundary(EXPLANATION_BYTES / poll.answers.len())];
-            let why = self.runbooks.quoted(start) + if start == why { "" } else { "…" };
+            let why = self.runbook_proposer.quoted(start) + if start == why { "" } else { "…" };
             format!("{persona}: {} {why}", runbook.as_deref().unwrap_or("invalid answer"))
         };
         format!("Model output: {}", poll.answers.iter().map(describe).collect::<Vec<_>>().join("; "))

@@ -21,7 +21,7 @@ const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {
     /// The state of each runbook and open transaction, and the calls for the agents' ballots.
-    pub fn runbook_status(&self) -> RunbookOverview {
+    pub fn runbook_overview(&self) -> RunbookOverview {
         let status = |(index, runbook): (usize, &Runbook)| {
             let subject = self.kernel.subjects().get(&runbook.subject)?;
             let blocker = self
@@ -35,69 +35,82 @@ impl<C: StatementCodec> Warden<C> {
                 needs_operator: self.runbook_needs_operator(subject, index),
                 blocker: blocker.map(|blocker| blocker.to_string()),
                 starts_at_ns: self.runbook_start_time(subject, index).map(Timestamp::as_nanos),
-                mark: self.kernel.runbooks().mark(runbook),
+                mark: self.kernel.runbooks().runbook_mark(runbook),
                 can_undo: self.kernel.runbooks().saved.applied.contains(&runbook.name),
             })
         };
 
-        let calls = self.runbooks.cases.iter().map(|(name, case)| {
+        let calls = self.runbook_proposer.votings.iter().map(|(name, voting)| {
             // A preventive runbook's episode ends only when the agents' ballots show that its precondition is false. So
             // keep asking for ballots after it has been tried, declined, or recorded in observe mode.
             let awaits_end = |(_, runbook): (usize, &Runbook)| {
                 runbook.preventive
-                    && self.kernel.runbooks().mark(runbook).is_some_and(|mark| mark != RunbookMark::Undone)
+                    && self.kernel.runbooks().runbook_mark(runbook).is_some_and(|mark| mark != RunbookMark::Undone)
             };
             BallotRequest {
                 subject: name.clone(),
                 episode: self.subject(name).episode.id.to_string(),
                 nonce: self.subject(name).ballots.as_ref().map(|ballots| ballots.nonce.to_string()).unwrap_or_default(),
-                open: self.has_runbook_case(name) || self.kernel.runbooks().for_subject(name).any(awaits_end),
-                healthy: self.runbook_health(self.subject(name)) == SampledHealth::Healthy
+                open: self.is_runbook_open_or_in_voting(name)
+                    || self.kernel.runbooks().for_subject(name).any(awaits_end),
+                healthy: self.health_for_runbooks(self.subject(name)) == SampledHealth::Healthy
                     && !self.kernel.runbooks().blocks_ladder(name),
-                question: case.poll.as_ref().map(|poll| poll.question.clone()),
-                asked: case.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
+                question: voting.poll.as_ref().map(|poll| poll.question.clone()),
+                asked: voting.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
             }
         });
 
         RunbookOverview {
             policy: self.policy.digest.to_string(),
-            runbooks: self.kernel.runbooks().list.iter().enumerate().filter_map(status).collect(),
+            runbooks: self.kernel.runbooks().configured.iter().enumerate().filter_map(status).collect(),
             calls: calls.collect(),
             transactions: self.kernel.runbooks().saved.transactions.clone(),
         }
     }
 
     /// Whether a runbook is in progress on the subject, or the agents are voting on its runbooks.
-    fn has_runbook_case(&self, name: &SubjectName) -> bool {
-        self.kernel.runbooks().is_working_on(name)
-            || self.runbooks.cases.get(name).is_some_and(|case| case.opened_at.is_some())
+    fn is_runbook_open_or_in_voting(&self, name: &SubjectName) -> bool {
+        self.kernel.runbooks().has_open_runbook(name)
+            || self.runbook_proposer.votings.get(name).is_some_and(|voting| voting.opened_at.is_some())
     }
 
     /// Whether the problem of one of the subject's preventive runbooks may still exist.
     pub(in super::super) fn needs_preventive_runbook(&self, name: &SubjectName) -> bool {
         let is_needed = |(index, runbook): (usize, &Runbook)| {
             runbook.preventive
-                && self.kernel.subjects().get(name).is_some_and(|subject| !self.is_solved(subject, index))
+                && self
+                    .kernel
+                    .subjects()
+                    .get(name)
+                    .is_some_and(|subject| !self.is_runbook_problem_solved(subject, index))
         };
-        self.has_runbook_case(name) && self.kernel.runbooks().for_subject(name).any(is_needed)
+        self.is_runbook_open_or_in_voting(name) && self.kernel.runbooks().for_subject(name).any(is_needed)
     }
 
     /// Whether runbook `index` applies, has not been tried, and will not start by itself.
     fn runbook_needs_operator(&self, subject: &Subject, index: usize) -> bool {
-        let runbook = &self.kernel.runbooks().list[index];
-        let lacks_budget = || self.check_runbook_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit());
+        let runbook = &self.kernel.runbooks().configured[index];
+        let lacks_budget =
+            || self.check_runbook_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit_reached());
         self.runbook_applies(subject, index)
             && !self.kernel.runbooks().blocks_ladder(&subject.name)
-            && self.kernel.runbooks().mark(runbook) != Some(RunbookMark::Tried)
+            && self.kernel.runbooks().runbook_mark(runbook) != Some(RunbookMark::Tried)
             && (!self.may_start_automatically(runbook) || lacks_budget())
     }
 
-    /// Whether a runbook is expected to fix the subject soon without the operator.
+    /// Whether a runbook is expected to fix the subject soon without the operator: one is already at work and the fleet
+    /// is not on hold, or one is likely to start.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
-        if self.kernel.runbooks().saved.transactions_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
+        if self
+            .kernel
+            .runbooks()
+            .saved
+            .transactions_on(name)
+            .any(|transaction| transaction.blocks_ladder() || transaction.had_fault())
+        {
             return self.kernel.fleet_hold().is_none();
         }
-        self.runbook_may_start(name)
+        self.is_runbook_start_likely(name)
     }
 
     /// Whether a runbook is under way or expected, or the agents are still checking whether one applies.
@@ -107,24 +120,25 @@ impl<C: StatementCodec> Warden<C> {
             return true;
         }
 
-        let opened_at = self.runbooks.cases.get(name).and_then(|case| case.opened_at);
+        let opened_at = self.runbook_proposer.votings.get(name).and_then(|voting| voting.opened_at);
         let may_apply = |(index, runbook): (usize, &Runbook)| {
-            self.kernel.runbooks().mark(runbook) != Some(RunbookMark::Tried)
+            self.kernel.runbooks().runbook_mark(runbook) != Some(RunbookMark::Tried)
                 && self.agreed_precondition(subject, index) != Some(false)
         };
         opened_at.is_some_and(|at| self.now() < at + CHECK_WAIT)
-            && subject.plan.downtime.since.is_some()
-            && self.runbook_offer(subject).is_none()
+            && subject.proposer.downtime.down_since.is_some()
+            && self.runbook_approval_request(subject).is_none()
             && self.kernel.runbooks().for_subject(name).any(may_apply)
     }
 
-    /// Whether one more runbook is likely to start by itself.
-    pub(super) fn runbook_may_start(&self, name: &SubjectName) -> bool {
-        let Some(case) = self.runbooks.cases.get(name) else { return false };
-        let Some(opened_at) = case.opened_at else { return false };
+    /// Whether one more runbook is likely to start by itself: its limits allow it, and it has applied recently or the
+    /// agents are still checking its precondition.
+    pub(super) fn is_runbook_start_likely(&self, name: &SubjectName) -> bool {
+        let Some(voting) = self.runbook_proposer.votings.get(name) else { return false };
+        let Some(opened_at) = voting.opened_at else { return false };
         let subject = self.subject(name);
 
-        let may_apply = |index: usize| match case.applied_at.get(&index) {
+        let may_apply = |index: usize| match voting.last_applicable_at.get(&index) {
             Some(at) => self.now() < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
             None => self.now() < opened_at + CHECK_WAIT && self.agreed_precondition(subject, index) != Some(false),
         };
@@ -147,22 +161,23 @@ impl<C: StatementCodec> Warden<C> {
     /// When runbook `index` is expected to start, if a quorum reports that its precondition will hold after a known
     /// time.
     pub(in super::super) fn runbook_start_time(&self, subject: &Subject, index: usize) -> Option<Timestamp> {
-        let ballots = self.kernel.counted_ballots(subject, |cast, _| cast.ballot.due.contains_key(&index));
+        let ballots = self.kernel.counted_ballots(subject, |verified, _| verified.ballot.due.contains_key(&index));
+        // Find the earliest time by which the precondition will hold for a quorum.
         let has_quorum = |at: &u64| {
-            let ready = ballots.iter().filter(|(_, cast)| cast.ballot.due[&index] <= *at);
-            self.kernel.voters_on(subject).count(ready.map(|(vendor, _)| *vendor)).is_quorum()
+            let ready = ballots.iter().filter(|(_, verified)| verified.ballot.due[&index] <= *at);
+            self.kernel.eligible_voters(subject).count(ready.map(|(vendor, _)| *vendor)).is_quorum()
         };
-        let earliest_ns = ballots.values().map(|cast| cast.ballot.due[&index]).filter(has_quorum).min()?;
+        let earliest_ns = ballots.values().map(|verified| verified.ballot.due[&index]).filter(has_quorum).min()?;
         let at = Timestamp::from_nanos(earliest_ns);
 
-        let runbook = &self.kernel.runbooks().list[index];
+        let runbook = &self.kernel.runbooks().configured[index];
         let is_expected = runbook.chosen_by == ChosenBy::Check && self.now() < at + START_WAIT;
         if is_expected && self.would_start_automatically(subject, runbook) { Some(at) } else { None }
     }
 
     /// The runbooks that apply but will not start by themselves.
-    pub(in super::super) fn runbook_offer(&self, subject: &Subject) -> Option<NextAction> {
-        let case = self.runbooks.cases.get(&subject.name).filter(|case| case.opened_at.is_some())?;
+    pub(in super::super) fn runbook_approval_request(&self, subject: &Subject) -> Option<NextAction> {
+        let voting = self.runbook_proposer.votings.get(&subject.name).filter(|voting| voting.opened_at.is_some())?;
         let offered = self
             .kernel
             .runbooks()
@@ -172,13 +187,13 @@ impl<C: StatementCodec> Warden<C> {
 
         let first = offered.first()?;
         let limit = match self.check_runbook_limits(subject, first) {
-            Err(blocker) if blocker.is_limit() && first.chosen_by != ChosenBy::Operator => {
+            Err(blocker) if blocker.is_limit_reached() && first.chosen_by != ChosenBy::Operator => {
                 Some(format!("Reason: {blocker}"))
             }
             _ => None,
         };
 
         let names = offered.iter().map(|runbook| runbook.name.clone()).collect();
-        Some(NextAction::RunbookApproval { names, because: case.declined_because.clone().or(limit) })
+        Some(NextAction::RunbookApproval { names, because: voting.declined_because.clone().or(limit) })
     }
 }

@@ -1,7 +1,7 @@
 //! A test warden with three vendors, a fake systemd, a fake disk and the real alerter.
 
 use super::*;
-use crate::protocol::forecast::Forecast;
+use crate::protocol::forecast::RestartForecast;
 use std::collections::BTreeMap;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
@@ -20,7 +20,7 @@ struct TestAgent {
 }
 
 pub(super) struct Bench {
-    pub(super) forecasts: BTreeMap<SubjectName, Forecast>,
+    pub(super) forecasts: BTreeMap<SubjectName, RestartForecast>,
     pub(super) warden: Warden<Proto>,
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
@@ -75,7 +75,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
             budget: Policy::PERSONA_BUDGET,
-            written: WrittenKeys::ALL,
+            written_keys: WrittenKeys::ALL,
         };
         let agent = SubjectPolicy { kind: SubjectKind::Agent(persona(name)), ..wrapper.clone() };
         subjects.insert(subject(name), wrapper);
@@ -127,7 +127,11 @@ impl Bench {
         write: impl FnOnce(&mut DefaultLimits),
     ) -> Self {
         let all = || policy.subjects.keys().cloned().collect();
-        let mut limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+        let mut limits = DefaultLimits {
+            subjects_with_default_budget: all(),
+            subjects_with_default_per_day: all(),
+            is_node_limit_default: true,
+        };
         write(&mut limits);
 
         let options = WardenOptions { default_limits: limits, ..WardenOptions::default() };
@@ -322,7 +326,7 @@ impl Bench {
                     }
                 }
                 WardenEffect::Event(event) => self.events.push(event),
-                WardenEffect::Show(statement) => self.shown.push(statement),
+                WardenEffect::ForwardStatement(statement) => self.shown.push(statement),
                 WardenEffect::ReadCpu { .. } | WardenEffect::PublishReceipt(_) => {}
             }
         }
@@ -482,7 +486,7 @@ impl Bench {
     }
 
     pub(super) fn submit_vote(&mut self, name: &str, vote: &Vote) {
-        self.step(WardenInput::Submitted(self.seal(name, vote)));
+        self.step(WardenInput::StatementSubmitted(self.seal(name, vote)));
     }
 
     pub(super) fn vote(&mut self, name: &str, about: &str, class: FaultClass) {
@@ -526,7 +530,7 @@ impl Bench {
     pub(super) fn beat(&mut self, name: &str, attestations: Vec<Attestation>, heads: Vec<Head>) {
         let header = self.header(name);
         let heartbeat = Heartbeat { header, attestations, health: 0, heads, receipt: JournalHead::default() };
-        self.step(WardenInput::Submitted(self.seal(name, &heartbeat)));
+        self.step(WardenInput::StatementSubmitted(self.seal(name, &heartbeat)));
     }
 
     pub(super) fn tick(&mut self, by: Duration) {

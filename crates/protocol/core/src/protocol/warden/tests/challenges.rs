@@ -156,7 +156,7 @@ fn a_challenge_that_is_sent_late_still_gets_its_full_time() {
         bench.cpu_returns = false;
         bench.tick(late.min(200 * MS));
         bench.tick(late.saturating_sub(200 * MS));
-        bench.step(WardenInput::ChallengeLeft { pid, nonce });
+        bench.step(WardenInput::ChallengeSent { pid, nonce });
         bench.cpu_returns = true;
         bench.step(WardenInput::CpuRead { nonce, reading: bench.cpu });
         for _ in 0..19 {
@@ -174,8 +174,8 @@ fn a_challenge_deadline_is_not_extended_when_a_different_challenge_is_sent() {
     bench.accuse("otto", FaultClass::Hang);
     let (pid, nonce) = bench.challenges[0];
     bench.tick(190 * MS);
-    bench.step(WardenInput::ChallengeLeft { pid: pid + 1, nonce });
-    bench.step(WardenInput::ChallengeLeft { pid, nonce: Nonce([1; 16]) });
+    bench.step(WardenInput::ChallengeSent { pid: pid + 1, nonce });
+    bench.step(WardenInput::ChallengeSent { pid, nonce: Nonce([1; 16]) });
     bench.tick(10 * MS);
     assert_eq!(bench.acts.len(), 1);
 }
@@ -205,8 +205,8 @@ fn one_answered_challenge_is_no_obstacle_and_is_forgotten_once_a_quorum_reports_
     bench.step(WardenInput::ChallengeAnswered { pid, nonce });
 
     bench.pass_saying(S, &hung);
-    assert_ne!(bench.facts("otto").next, NextAction::NoRepair(RepairObstacle::Unheard));
+    assert_ne!(bench.facts("otto").next_action, NextAction::NoRepair(RepairObstacle::Unheard));
 
     bench.pass(S);
-    assert!(bench.warden.subject(&subject("otto")).plan.accused.is_none_or(|accused| !accused.answered));
+    assert!(bench.warden.subject(&subject("otto")).proposer.accusation.is_none_or(|accused| !accused.answered));
 }

@@ -5,7 +5,7 @@ use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::types::EpisodeId;
 use crate::protocol::warden::gate::{
-    FleetAlert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, SlotGrant, last_restart_seq,
+    FleetAlert, FleetGateStatus, FleetHold, FleetReport, GRANT_LIFE, SlotGrant, last_restart_seq,
 };
 
 fn stale() -> FleetReport {
@@ -29,7 +29,7 @@ fn waiting() -> Bench {
 }
 
 impl Bench {
-    fn report(&mut self, report: FleetReport) -> GateStatus {
+    fn report(&mut self, report: FleetReport) -> FleetGateStatus {
         self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
         let Some(WardenAnswer::Gate(Some(status))) = self.answers.pop() else { panic!("the journal is unusable") };
         status
@@ -45,7 +45,7 @@ impl Bench {
         self.step(WardenInput::FleetHoldSet { hold, reply: ReplyTo(0) });
     }
 
-    fn gate(&mut self) -> GateStatus {
+    fn gate(&mut self) -> FleetGateStatus {
         self.report(FleetReport::default())
     }
 
@@ -91,12 +91,15 @@ fn restarting_a_running_k3s_needs_the_fleets_permission_and_is_journaled() {
     assert_eq!(bench.acts.len(), 1);
     let status = bench.gate();
     let intent = bench.receipts(ReceiptKind::Intent)[0].seq;
-    assert_eq!((status.wants_slot, status.acting, status.healthy, status.last_restart), (false, false, false, intent));
+    assert_eq!(
+        (status.wants_slot, status.is_repairing, status.is_healthy, status.last_restart),
+        (false, false, false, intent)
+    );
     assert_eq!(bench.journaled_restart(), intent);
     bench.heartbeat("otto", &[]);
-    assert!(!bench.gate().healthy, "one vendor is no quorum");
+    assert!(!bench.gate().is_healthy, "one vendor is no quorum");
     bench.heartbeat("lior", &[]);
-    assert!(bench.gate().healthy);
+    assert!(bench.gate().is_healthy);
 }
 
 #[test]
@@ -136,12 +139,12 @@ fn an_aborted_repair_uses_up_the_fleet_permission_and_is_not_counted_as_a_restar
     let mut bench = waiting();
     bench.stalled = true;
     bench.grant();
-    assert!(bench.gate().acting);
+    assert!(bench.gate().is_repairing);
     bench.order_later(OperatorOrder::Hold { subject: None, until: None });
     bench.unstall();
     assert_eq!(bench.receipts(ReceiptKind::Abort).len(), 1);
     let status = bench.gate();
-    assert_eq!((status.acting, status.last_restart, bench.journaled_restart()), (false, 0, 0));
+    assert_eq!((status.is_repairing, status.last_restart, bench.journaled_restart()), (false, 0, 0));
     bench.order(OperatorOrder::Release { subject: None });
     bench.stay_broken(4, Reason::ProbeFailed);
     assert!(bench.acts.is_empty() && bench.gate().wants_slot);

@@ -3,7 +3,7 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::forecast::{Forecast, RestartObjection, TrialRestart};
+use crate::protocol::forecast::{RestartForecast, RestartObjection, TrialRestart};
 use crate::protocol::warden::facts::{PlannedRepair, RestartBlocker};
 
 const MIN: Duration = Duration::from_secs(60);
@@ -71,7 +71,7 @@ impl Bench {
     fn forecast_restart(&mut self, is_known_fix: bool) -> PlannedRepair {
         let at = self.now + MIN;
         let restart = Some(TrialRestart::At { at_ns: at.as_nanos(), is_known_fix });
-        self.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: None });
+        self.forecasts.insert(subject("k3s"), RestartForecast { restart, failing_since_ns: None });
         PlannedRepair::Restart { at, is_known_fix }
     }
 
@@ -119,11 +119,11 @@ fn a_different_fault_after_a_recovery_gets_its_own_page_in_both_modes() {
         let mut bench = Bench::recovered(k3s_policy(mode, ladder()), RecoveredJournal::default());
         for (number, fault) in (1..).zip([TYPO, EMPTY_KEY, NO_CGROUP, NOT_READY, PORT_TAKEN, TYPO]) {
             bench.suffers(fault, 8 * S);
-            assert_eq!((bench.pages.len(), bench.facts("k3s").recoveries), (number as usize, number - 1));
+            assert_eq!((bench.pages.len(), bench.facts("k3s").recovery_count), (number as usize, number - 1));
 
             bench.is_fixed("k3s");
             let has_returned = number == 6;
-            assert_eq!((bench.facts("k3s").recoveries, !bench.open_alerts.is_empty()), (number, has_returned));
+            assert_eq!((bench.facts("k3s").recovery_count, !bench.open_alerts.is_empty()), (number, has_returned));
         }
     }
 }
@@ -136,7 +136,7 @@ fn a_changed_cause_is_paged_at_once_and_resolves_nothing() {
         assert_eq!(bench.pages.len(), pages);
         assert!(bench.is_open("environment", Some("k3s")));
     }
-    assert_eq!(bench.facts("k3s").recoveries, 0);
+    assert_eq!(bench.facts("k3s").recovery_count, 0);
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     assert_eq!((bench.steps(), bench.judgements()), (vec![RESTART], vec!["not_helped"]));
     assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"; 2][..], true), "one update");
 
-    assert_eq!(bench.facts("k3s").next, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
+    assert_eq!(bench.facts("k3s").next_action, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
 }
 
 #[test]
@@ -340,14 +340,14 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
     let mut bench = with_k3s();
     let plan = bench.forecast_restart(true);
     bench.suffers(NOT_READY, MIN);
-    assert_eq!(bench.facts("k3s").plan, Some(plan));
+    assert_eq!(bench.facts("k3s").planned_repair, Some(plan));
 
     bench.suffers(LONG_NOT_READY, MIN);
     assert_eq!((bench.steps(), bench.pages.len()), (vec![RESTART], 0));
 
     bench.suffers(NOT_READY, 5 * S);
     assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"][..], true));
-    assert_eq!(bench.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::Tried)));
+    assert_eq!(bench.paged().planned_repair, Some(PlannedRepair::Blocked(RestartBlocker::StepAlreadyRan)));
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn only_a_known_fix_is_planned_before_the_fault_is_confirmed() {
         let plan = bench.forecast_restart(is_known_fix);
         bench.suffers(Seen(FaultClass::Unknown, Reason::CannotSee, ""), 10 * S);
 
-        assert_eq!(bench.facts("k3s").plan, is_known_fix.then_some(plan));
+        assert_eq!(bench.facts("k3s").planned_repair, is_known_fix.then_some(plan));
         assert_eq!((bench.steps().len(), bench.pages.len()), (0, 0));
     }
 }
@@ -377,7 +377,7 @@ fn a_known_fix_whose_first_start_exits_pages_only_when_it_is_overdue() {
     bench.suffers(Seen(FaultClass::Unknown, Reason::AutoRestart, ""), 4 * S);
     bench.start("k3s");
     bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), MIN);
-    assert_eq!(bench.facts("k3s").next, NextAction::Nothing);
+    assert_eq!(bench.facts("k3s").next_action, NextAction::Nothing);
     assert_eq!((bench.steps(), bench.pages.len()), (vec![RESTART], 0));
 
     bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), 4 * MIN);
@@ -391,7 +391,11 @@ fn the_plan_counts_on_the_steps_that_a_new_fault_will_get() {
     bench.pass(12 * S);
     bench.forecast_restart(true);
     bench.suffers(NOT_READY, 5 * S);
-    assert!(matches!(bench.facts("k3s").plan, Some(PlannedRepair::Restart { .. })), "{:?}", bench.facts("k3s"));
+    assert!(
+        matches!(bench.facts("k3s").planned_repair, Some(PlannedRepair::Restart { .. })),
+        "{:?}",
+        bench.facts("k3s")
+    );
 
     bench.suffers(LONG_NOT_READY, 2 * MIN);
     assert_eq!(bench.steps(), [RESTART; 2]);
@@ -403,7 +407,7 @@ fn a_planned_restart_that_is_only_a_guess_pages_but_asks_for_no_person() {
     let plan = bench.forecast_restart(false);
     bench.suffers(NOT_READY, 5 * S);
 
-    assert_eq!((&bench.paged().plan, bench.paged().needs_person()), (&Some(plan), false));
+    assert_eq!((&bench.paged().planned_repair, bench.paged().needs_person()), (&Some(plan), false));
 }
 
 #[test]
@@ -411,7 +415,7 @@ fn a_known_fix_that_is_blocked_or_overdue_pages() {
     let mut observing = Bench::recovered(k3s_policy(Mode::Observe, ladder()), RecoveredJournal::default());
     observing.forecast_restart(true);
     observing.suffers(NOT_READY, 5 * S);
-    assert_eq!(observing.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::ObserveMode)));
+    assert_eq!(observing.paged().planned_repair, Some(PlannedRepair::Blocked(RestartBlocker::ObserveMode)));
 
     let mut overdue = with_k3s();
     overdue.forecast_restart(true);
@@ -424,11 +428,14 @@ fn the_plan_has_the_agents_objection_and_the_outage_their_first_failed_probe() {
     let mut bench = with_k3s();
     let first_failure_ms = bench.wall_ms;
     let restart = Some(TrialRestart::Blocked(RestartObjection::Edited));
-    bench.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: Some(bench.now.as_nanos()) });
+    bench.forecasts.insert(subject("k3s"), RestartForecast { restart, failing_since_ns: Some(bench.now.as_nanos()) });
     bench.pass(MIN);
     bench.suffers(NOT_READY, 5 * S);
 
-    assert_eq!(bench.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::Agents(RestartObjection::Edited))));
+    assert_eq!(
+        bench.paged().planned_repair,
+        Some(PlannedRepair::Blocked(RestartBlocker::AgentsObject(RestartObjection::Edited)))
+    );
     assert_eq!(bench.paged().outage.unwrap().since_ms / 1000, first_failure_ms / 1000);
 }
 
@@ -447,7 +454,7 @@ fn an_unexplained_fault_waits_for_a_fleet_slot_and_is_only_recorded_in_observe_m
     let mut bench = with_k3s();
     bench.warden.join_fleet(0);
     bench.suffers(LONG_NOT_READY, 20 * S);
-    assert!(bench.warden.awaits_slot(bench.warden.subject(&subject("k3s"))));
+    assert!(bench.warden.awaits_fleet_slot(bench.warden.subject(&subject("k3s"))));
     assert_eq!((bench.steps(), bench.pages.as_slice()), (vec![], ["wants_human"].as_slice()));
 
     let mut bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), RecoveredJournal::default());
@@ -529,7 +536,7 @@ fn a_k3s_that_a_failed_dependency_keeps_down_pages_at_once() {
     }
     bench.tick(S);
     assert_eq!(bench.pages, ["wants_human"]);
-    assert!(matches!(bench.paged().next, NextAction::NoRepair(RepairObstacle::LeftDown { .. })));
+    assert!(matches!(bench.paged().next_action, NextAction::NoRepair(RepairObstacle::LeftDown { .. })));
 }
 
 fn with_tunnel() -> Bench {

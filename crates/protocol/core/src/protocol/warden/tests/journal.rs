@@ -137,7 +137,7 @@ fn a_receipt_beyond_the_end_of_the_journal_proves_a_rollback() {
     let mut ahead = Bench::new();
     ahead.crash_and_certify("otto");
     let mut behind = Bench::new();
-    behind.step(WardenInput::ReceiptShown(ahead.last_receipt().1));
+    behind.step(WardenInput::SavedReceiptSubmitted(ahead.last_receipt().1));
     behind.crash_and_certify("otto");
     assert!(behind.acts.is_empty());
     assert_eq!(behind.state("otto"), StateName::Held);
@@ -148,7 +148,7 @@ fn a_rolled_back_journal_also_stops_challenges() {
     let mut ahead = Bench::new();
     ahead.crash_and_certify("otto");
     let mut behind = Bench::new();
-    behind.step(WardenInput::ReceiptShown(ahead.last_receipt().1));
+    behind.step(WardenInput::SavedReceiptSubmitted(ahead.last_receipt().1));
     behind.accuse("otto", FaultClass::Hang);
     behind.tick(MS);
     assert!(behind.challenges.is_empty());
@@ -166,9 +166,9 @@ fn a_journal_rollback_is_detected_after_other_records_replace_the_lost_receipt()
     }
     behind.crash_and_certify("lior");
     let (_, own) = behind.last_receipt();
-    behind.step(WardenInput::ReceiptShown(own));
+    behind.step(WardenInput::SavedReceiptSubmitted(own));
     assert_eq!(behind.state("vera"), StateName::Healthy, "known receipts do not indicate a rollback");
-    behind.step(WardenInput::ReceiptShown(lost));
+    behind.step(WardenInput::SavedReceiptSubmitted(lost));
     assert_eq!(behind.state("vera"), StateName::Held);
     assert!(behind.pages.contains(&"journal"));
 }
@@ -189,7 +189,7 @@ fn a_journal_rollback_is_still_detected_after_another_warden_restart() {
     let head = JournalHead { seq: 1000, ..JournalHead::default() };
     let recovered = RecoveredJournal { head, instance: WardenInstance(2), ..RecoveredJournal::default() };
     let mut behind = Bench::recovered(policy(|_| {}), recovered);
-    behind.step(WardenInput::ReceiptShown(lost));
+    behind.step(WardenInput::SavedReceiptSubmitted(lost));
     assert_eq!(behind.state("otto"), StateName::Held);
 }
 
@@ -203,10 +203,10 @@ fn an_unknown_receipt_proves_a_journal_rollback_only_if_newer_than_the_oldest_ke
     let recovered = RecoveredJournal { head, receipts, instance: WardenInstance(2), ..RecoveredJournal::default() };
     let mut bench = Bench::recovered(policy(|_| {}), recovered);
     for known_or_older in [999, 1000, 1002] {
-        bench.step(WardenInput::ReceiptShown(moved(&any, known_or_older)));
+        bench.step(WardenInput::SavedReceiptSubmitted(moved(&any, known_or_older)));
         assert_eq!(bench.state("otto"), StateName::Healthy, "receipt {known_or_older}");
     }
-    bench.step(WardenInput::ReceiptShown(moved(&any, 1001)));
+    bench.step(WardenInput::SavedReceiptSubmitted(moved(&any, 1001)));
     assert_eq!(bench.state("otto"), StateName::Held);
 }
 

@@ -38,7 +38,7 @@ pub(super) fn k3s_policy(mode: Mode, ladder: Vec<RungPolicy>) -> Policy {
             exit_zero: ExitZero::Operator,
             ladder,
             budget: Policy::K3S_BUDGET,
-            written: WrittenKeys::ALL,
+            written_keys: WrittenKeys::ALL,
         };
         policy.subjects.insert(subject("k3s"), k3s);
     })

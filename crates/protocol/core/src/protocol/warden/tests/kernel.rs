@@ -19,7 +19,7 @@ fn a_step_is_refused_on_one_vendors_vote() {
     let at = bench.now;
     let certified =
         CertifiedFault { class, at, order: 0, place: None, challenge: None, detection: S, deadline: at + S };
-    bench.warden.kernel.enter_state(&otto, EpisodeState::Certified(certified), StateReason::Quorum);
+    bench.warden.kernel.propose_state(&otto, EpisodeState::Certified(certified), StateReason::Quorum);
 
     let answer = bench.warden.kernel.authorise_step(&otto, StepKind::Ladder);
     assert_eq!(answer, Err(ProposalDenial::NotEnoughVendors(VendorCount { voted: 1, required: 2 })));

@@ -69,7 +69,7 @@ fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 50 * MIN, MIN);
     assert_eq!(bench.pages, ["ladder_spent"]);
-    assert!(matches!(bench.paged().next, NextAction::Paused { outlook: RetryOutlook::Retry(_), .. }));
+    assert!(matches!(bench.paged().next_action, NextAction::Paused { outlook: RetryOutlook::Retry(_), .. }));
 
     stays_crashed(&mut bench, "tunnel", HOUR, MIN);
     bench.on_act = starts;
@@ -104,8 +104,9 @@ fn a_reload_of_systemd_during_a_recovery_sends_no_page_although_a_repeat_is_due(
 
 #[test]
 fn under_a_written_node_limit_a_lasting_fault_leaves_repairs_for_others_and_is_retried_the_next_day() {
-    let mut bench =
-        Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |limits| limits.node_per_day = false);
+    let mut bench = Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |limits| {
+        limits.is_node_limit_default = false
+    });
     bench.on_act = crashes_again;
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
@@ -385,7 +386,7 @@ fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
     assert_eq!(bench.pages, [""; 0]);
     stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
     assert_eq!(bench.pages, ["still_down"]);
-    assert_eq!(bench.paged().next, NextAction::Step);
+    assert_eq!(bench.paged().next_action, NextAction::Step);
 }
 
 #[test]

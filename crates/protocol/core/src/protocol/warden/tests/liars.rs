@@ -71,7 +71,7 @@ fn two_personas_that_fail_together_are_both_repaired_without_a_pause() {
     bench.tick(200 * MS);
 
     for name in ["otto", "vera"] {
-        assert!(bench.facts(name).next.is_repair(), "{name} is {:?}", bench.state(name));
+        assert!(bench.facts(name).next_action.is_repairing(), "{name} is {:?}", bench.state(name));
     }
 }
 
@@ -103,7 +103,7 @@ fn repairs_pause_when_a_quorum_reports_most_subjects_down() {
     bench.tick(200 * MS);
     assert!(bench.acts.is_empty() && bench.challenges.is_empty());
     assert_eq!((bench.state("otto"), bench.pages.as_slice()), (StateName::Frozen, [].as_slice()));
-    assert_eq!(bench.facts("otto").next, NextAction::NoRepair(RepairObstacle::Freeze));
+    assert_eq!(bench.facts("otto").next_action, NextAction::NoRepair(RepairObstacle::Freeze));
     bench.pass(S);
     assert_eq!(bench.state("otto"), StateName::Healthy, "it ends by itself");
 }
@@ -174,7 +174,7 @@ fn a_statement_that_conflicts_with_an_earlier_digest_is_broadcast_once() {
     bench.heartbeat_with("lior", &[], vec![own]);
     assert!(bench.shown.is_empty(), "neither statement has arrived");
     for said in [&same, &other, &other] {
-        bench.step(WardenInput::Submitted(said.clone()));
+        bench.step(WardenInput::StatementSubmitted(said.clone()));
     }
     assert_eq!(bench.shown, [other]);
 }
@@ -193,7 +193,7 @@ fn statements_of_an_ended_session_are_still_checked_for_equivocation() {
     assert_eq!(bench.shown, std::slice::from_ref(&held));
     // Resubmit the vote from the ended session. The warden must reject it, although it still keeps a copy to detect
     // equivocation.
-    bench.step(WardenInput::Submitted(held));
+    bench.step(WardenInput::StatementSubmitted(held));
     assert!(bench.rejected("unknown_session"));
 }
 
@@ -258,22 +258,22 @@ fn a_readmission_forgives_old_equivocations_but_not_new_ones() {
     bench.open_session("lior", 61);
     for proof in [old.clone(), older] {
         bench.step(WardenInput::ProofSubmitted(proof));
-        assert!(!bench.warden.kernel.agents()[&persona("lior")].quarantined);
+        assert!(!bench.warden.kernel.agents()[&persona("lior")].is_quarantined);
     }
     // The readmission also survives a restart of the warden.
     let recovered = readmitted(&bench, "lior");
     let mut again = Bench::recovered(policy(|_| {}), recovered);
     again.step(WardenInput::ProofSubmitted(old));
-    assert!(!again.warden.kernel.agents()[&persona("lior")].quarantined);
+    assert!(!again.warden.kernel.agents()[&persona("lior")].is_quarantined);
     let new = proof_against_lior(&mut again);
     again.step(WardenInput::ProofSubmitted(new));
-    assert!(again.warden.kernel.agents()[&persona("lior")].quarantined);
+    assert!(again.warden.kernel.agents()[&persona("lior")].is_quarantined);
 }
 
 /// A readmission permanently forgives earlier equivocations, but does not forgive later ones.
 #[test]
 fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
-    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].is_quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let proof = proof_against_lior(&mut bench);
@@ -303,7 +303,7 @@ fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
 /// that session must still count.
 #[test]
 fn a_readmission_does_not_forgive_earlier_sessions_of_the_key_still_in_use() {
-    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].is_quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let proof = proof_against_lior(&mut bench);
@@ -341,7 +341,7 @@ fn a_banned_key_stays_banned_after_a_readmission_and_a_warden_restart() {
 /// banned and then use its first key again.
 #[test]
 fn banning_a_second_key_does_not_unban_the_first() {
-    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].is_quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let first = proof_against_lior(&mut bench);
@@ -411,7 +411,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
             assert!(burnt(bench.ask_session("lior", 61)));
             bench.open_session("lior", 62);
             bench.step(WardenInput::ProofSubmitted(second.clone()));
-            assert!(!bench.warden.kernel.agents()[&persona("lior")].quarantined);
+            assert!(!bench.warden.kernel.agents()[&persona("lior")].is_quarantined);
         }
     }
 }
@@ -429,7 +429,7 @@ fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 61);
     bench.step(WardenInput::ProofSubmitted(lie));
-    assert!(bench.warden.kernel.agents()[&persona("lior")].quarantined);
+    assert!(bench.warden.kernel.agents()[&persona("lior")].is_quarantined);
 }
 
 /// After being readmitted, lior's agent goes back to an earlier session key (61), equivocates with it and restarts. The
@@ -445,10 +445,10 @@ fn equivocation_with_a_reused_key_counts_after_an_agent_restart() {
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 61);
     let lie = EquivocationProof { session, ..proof_against_lior(&mut bench) };
-    bench.step(WardenInput::Submitted(lie.first.clone()));
+    bench.step(WardenInput::StatementSubmitted(lie.first.clone()));
     bench.open_session("lior", 63);
     bench.step(WardenInput::ProofSubmitted(lie));
-    assert!(bench.warden.kernel.agents()[&persona("lior")].quarantined);
+    assert!(bench.warden.kernel.agents()[&persona("lior")].is_quarantined);
 }
 
 #[test]
@@ -475,9 +475,9 @@ fn an_out_of_order_heartbeat_does_not_refresh_liveness() {
     bench.heartbeat("lior", &[]);
     let last = bench.warden.kernel.agents()[&persona("lior")].heartbeat_at;
     bench.tick(S);
-    bench.step(WardenInput::Submitted(late));
+    bench.step(WardenInput::StatementSubmitted(late));
     let lior = &bench.warden.kernel.agents()[&persona("lior")];
-    assert_eq!((lior.heartbeat_at, lior.health), (last, 0));
+    assert_eq!((lior.heartbeat_at, lior.overload_score), (last, 0));
 }
 
 /// An agent's unit can keep restarting in a way that systemd never reports as a crash. No repair follows then, so the

@@ -330,7 +330,7 @@ fn an_approval_allows_only_one_repair() {
 
     // Pretend that a quorum has confirmed the effect of the first repair, by clearing `unjudged`. With one agent lying,
     // too few agents are left for a real quorum. The next fault must then need a new approval.
-    bench.warden.plan_mut(&subject("otto")).unjudged = None;
+    bench.warden.proposer_state_mut(&subject("otto")).unjudged_step = None;
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::AwaitingApproval, 1));
 }

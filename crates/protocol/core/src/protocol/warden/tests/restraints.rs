@@ -12,8 +12,8 @@ fn with_units(change: impl FnOnce(&mut WrittenKeys)) -> Bench {
     Bench::with_default_budgets(policy(|policy| {
         let persona = policy.subjects[&subject("otto")].clone();
         let mut unit =
-            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, written: WrittenKeys::default(), ..persona };
-        change(&mut unit.written);
+            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, written_keys: WrittenKeys::default(), ..persona };
+        change(&mut unit.written_keys);
         policy.subjects.extend([(subject("web"), unit.clone()), (subject("db"), unit)]);
     }))
 }
@@ -71,7 +71,7 @@ fn needs_db(is_stopped: bool) -> UnitContext {
 
 #[track_caller]
 fn paged_restraint(bench: &Bench) -> &Restraint {
-    let NextAction::NoRepair(RepairObstacle::Restrained { restraint, .. }) = &bench.paged().next else {
+    let NextAction::NoRepair(RepairObstacle::Restrained { restraint, .. }) = &bench.paged().next_action else {
         panic!("{:?}", bench.paged())
     };
     restraint
@@ -88,7 +88,7 @@ fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_
             false,
             Restraint::WouldStop("other.service".into()),
         ),
-        (UnitContext { is_job: true, ..UnitContext::default() }, false, Restraint::Job),
+        (UnitContext { is_job: true, ..UnitContext::default() }, false, Restraint::TimerJob),
         (with_cause(DownCause::PreventsRestart), false, Restraint::PreventsRestart),
         (with_cause(DownCause::AnnouncedStop), false, Restraint::AnnouncedStop),
     ] {
@@ -220,7 +220,7 @@ fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarte
         assert!(bench.pages.is_empty(), "{first}: {:?}", bench.pages);
         fail_probe(&mut bench, reasons, 6 * MIN);
         assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{first}");
-        assert_eq!(paged_restraint(&bench), &Restraint::Unavailable);
+        assert_eq!(paged_restraint(&bench), &Restraint::AnswersWithError);
 
         // Nor can it hold back the restart of a service that the others find hung.
         fail_probe(&mut bench, [Reason::WantsHuman, Reason::ProbeFailed, Reason::ProbeFailed], 10 * S);
@@ -248,7 +248,7 @@ fn a_starved_service_is_paged_after_five_minutes_as_an_overloaded_host() {
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
     abstain(&mut bench, Reason::HostInDoubt, 6 * MIN);
     assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]));
-    assert_eq!(bench.paged().next, NextAction::NoRepair(RepairObstacle::Starved));
+    assert_eq!(bench.paged().next_action, NextAction::NoRepair(RepairObstacle::Starved));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn a_slow_restart_is_judged_when_its_job_ends() {
     abstain(&mut bench, Reason::Starting, 45 * S);
     assert_eq!(bench.state("web"), StateName::Acting);
     let hangs = RepairObstacle::StepHangs { step: ActionKind::Restart, class: FaultClass::Crash, is_stopping: false };
-    assert_eq!(bench.facts("web").next, NextAction::NoRepair(hangs));
+    assert_eq!(bench.facts("web").next_action, NextAction::NoRepair(hangs));
 
     bench.set("web", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.pass(6 * S);
@@ -296,7 +296,7 @@ fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
         assert!(bench.pages.is_empty(), "{reason}: {:?}", bench.pages);
         abstain(&mut bench, reason, 2 * S);
         assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{reason}");
-        assert_eq!(bench.paged().next, next);
+        assert_eq!(bench.paged().next_action, next);
     }
 }
 

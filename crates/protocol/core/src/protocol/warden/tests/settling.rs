@@ -53,7 +53,10 @@ fn an_unconfirmed_repair_does_not_replace_the_page_about_the_outage() {
         }
     }
 
-    assert_eq!((bench.pages.as_slice(), &bench.paged().next), (["still_down"].as_slice(), &NextAction::Unconfirmed));
+    assert_eq!(
+        (bench.pages.as_slice(), &bench.paged().next_action),
+        (["still_down"].as_slice(), &NextAction::Unconfirmed)
+    );
 }
 
 /// A rollback starts no new process, so agents keep reporting BROKEN until they learn that the step ended. Those

@@ -6,7 +6,7 @@ use super::*;
 #[test]
 fn one_lying_agent_cannot_cause_a_restart() {
     let mut bench = Bench::new();
-    for class in VOTABLE {
+    for class in VOTABLE_CLASSES {
         for name in ["otto", "vera", "otto/agent", "vera/agent"] {
             bench.vote("lior", name, class);
         }

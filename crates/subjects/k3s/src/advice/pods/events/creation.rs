@@ -14,9 +14,9 @@ const REPORT_AFTER: u64 = 5 * 60;
 /// The minimum time between the first and the latest failure of CoreDNS's controller. Any other controller must fail
 /// again after [`REPORT_AFTER`], because a deleted controller just falls silent. That retry comes in the sixth minute,
 /// by when the less specific DNS warning would have paged for CoreDNS.
-const COREDNS_SPAN: u64 = 2 * 60;
+const MIN_COREDNS_FAILURE_SPAN: u64 = 2 * 60;
 /// A failure that has not recurred for this long is over.
-const OVER_AFTER: u64 = 20 * 60;
+const FAILURE_EXPIRY: u64 = 20 * 60;
 /// Maximum number of controllers that are kept for one namespace.
 const MAX_CONTROLLERS: usize = 1000;
 /// A CronJob reports the same reasons, but about its Jobs.
@@ -31,6 +31,7 @@ struct Controller {
 }
 
 impl Controller {
+    /// Validates untrusted names. Returns `None` if one is invalid, or `kind` does not create pods.
     fn new(namespace: &str, kind: &str, name: &str) -> Option<Self> {
         if !POD_CONTROLLERS.contains(&kind) || !is_object_name(namespace) || !is_object_name(name) {
             return None;
@@ -38,7 +39,7 @@ impl Controller {
         Some(Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() })
     }
 
-    fn involved_in(event: &KubernetesEvent) -> Option<Self> {
+    fn from_event(event: &KubernetesEvent) -> Option<Self> {
         let object = &event.involved_object;
         Self::new(&object.namespace, &object.kind, &object.name)
     }
@@ -61,24 +62,26 @@ pub(super) struct CreationEvents {
 }
 
 impl CreationEvents {
+    /// Records a `FailedCreate` Event under its controller. Ignores further controllers once [`MAX_CONTROLLERS`] are
+    /// known.
     pub(super) fn add_failure(&mut self, event: &KubernetesEvent) {
-        let Some(controller) = Controller::involved_in(event) else { return };
+        let Some(controller) = Controller::from_event(event) else { return };
         if self.failures.len() >= MAX_CONTROLLERS && !self.failures.contains_key(&controller) {
             return;
         }
 
-        let last_at = event.last_at();
+        let last_at = event.last_occurred_at();
         let failure = CreationFailure { since: last_at, last_at, message: untrusted::safe_line(event.text()) };
         let (newest, first_times) = self.failures.entry(controller).or_insert_with(|| (failure.clone(), Vec::new()));
         if last_at > newest.last_at {
             *newest = failure;
         }
-        first_times.push(event.first_at());
+        first_times.push(event.first_occurred_at());
     }
 
     pub(super) fn add_success(&mut self, event: &KubernetesEvent) {
-        if let Some(controller) = Controller::involved_in(event) {
-            self.note_failure_ended(controller, event.last_at());
+        if let Some(controller) = Controller::from_event(event) {
+            self.note_failure_ended(controller, event.last_occurred_at());
         }
     }
 
@@ -91,7 +94,7 @@ impl CreationEvents {
         if let [name, "to", "0", ..] | [name, "from", _, "to", "0"] = words[..]
             && let Some(controller) = Controller::new(&event.involved_object.namespace, "ReplicaSet", name)
         {
-            self.note_failure_ended(controller, event.last_at());
+            self.note_failure_ended(controller, event.last_occurred_at());
         }
     }
 
@@ -120,24 +123,24 @@ impl CreationWatch {
 
     /// Whether there is a failure that a success could end.
     pub(super) fn needs_success_events(&self, listed: &CreationEvents, now: u64) -> bool {
-        self.has_failures() || listed.failures.values().any(|(newest, _)| now < newest.last_at + OVER_AFTER)
+        self.has_failures() || listed.failures.values().any(|(newest, _)| now < newest.last_at + FAILURE_EXPIRY)
     }
 
-    /// Adds the failures in `listed`, and forgets those that have ended or have not recurred for [`OVER_AFTER`].
+    /// Adds the failures in `listed`, and forgets those that have ended or have not recurred for [`FAILURE_EXPIRY`].
     pub(super) fn update(&mut self, listed: CreationEvents, now: u64) {
         let readable_since = *self.readable_since.get_or_insert(now);
         let ended_at = |controller: &Controller| listed.ended_at.get(controller).copied().unwrap_or(0);
 
         // A failure that a success has followed is over, even if another has begun since.
         self.failures.retain(|controller, known| {
-            ended_at(controller) <= known.since && now < known.last_at.max(readable_since) + OVER_AFTER
+            ended_at(controller) <= known.since && now < known.last_at.max(readable_since) + FAILURE_EXPIRY
         });
 
         for (controller, (newest, first_times)) in &listed.failures {
             let ended = ended_at(controller);
             if ended >= newest.last_at {
                 self.failures.remove(controller);
-            } else if now < newest.last_at + OVER_AFTER {
+            } else if now < newest.last_at + FAILURE_EXPIRY {
                 // An Event that began before the last success does not tell when this failure began.
                 let starts = first_times.iter().copied().filter(|first| *first >= ended);
                 let since = match self.failures.get(controller) {
@@ -150,12 +153,12 @@ impl CreationWatch {
     }
 
     /// Adds each failing controller to `report`: as failing if that has lasted long enough, and otherwise as undecided.
-    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
+    pub(super) fn add_to_report(&self, report: &mut PodReport, now: u64) {
         for (Controller { namespace, kind, name }, failure) in &self.failures {
             let workload = Workload::for_controller(namespace, kind, name);
             let is_coredns = workload.namespace == "kube-system" && workload.name == "coredns";
-            let span = if is_coredns { COREDNS_SPAN } else { REPORT_AFTER };
-            let has_lasted = now >= failure.since + REPORT_AFTER && failure.last_at >= failure.since + span;
+            let min_span = if is_coredns { MIN_COREDNS_FAILURE_SPAN } else { REPORT_AFTER };
+            let has_lasted = now >= failure.since + REPORT_AFTER && failure.last_at >= failure.since + min_span;
             if !has_lasted {
                 report.undecided.push(workload);
                 continue;

@@ -31,7 +31,7 @@ const UNINFORMATIVE_REASONS: [&str; 8] = [
     "ProbeWarning",
 ];
 /// How the kubelet's `Unhealthy` messages begin.
-const PROBES: [&str; 3] = ["Liveness", "Readiness", "Startup"];
+const PROBE_KINDS: [&str; 3] = ["Liveness", "Readiness", "Startup"];
 
 #[derive(Clone, Debug)]
 struct PodExplanation {
@@ -86,14 +86,14 @@ impl Explanations {
 
 /// What `event` adds to the description of `pod`. `None` if it is about an earlier or another fault, or adds nothing.
 fn explanation_from_event(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> {
-    let at = event.last_at();
+    let at = event.last_occurred_at();
     if at < pod.events_since? || !is_about_fault(event, pod) {
         return None;
     }
 
     let reason = event.reason.as_str();
     if reason == "Unhealthy" {
-        let probe = PROBES.into_iter().find(|probe| event.text().starts_with(probe))?;
+        let probe = PROBE_KINDS.into_iter().find(|probe| event.text().starts_with(probe))?;
         // A container that keeps crashing is never ready, and is not restarted for that.
         if probe == "Readiness" && pod.fault != PodFault::NotReady {
             return None;

@@ -57,9 +57,9 @@ fn changes_for(replica_set: &str, failures: &[u64], successes: &[u64], is_readab
             watch.note_unreadable();
         }
         let mut report = PodReport::default();
-        watch.add_to(&mut report, START + second);
+        watch.add_to_report(&mut report, START + second);
 
-        let is_failing = report.count_workloads(PodFault::NotCreated) == Some(1);
+        let is_failing = report.count_failing_workloads(PodFault::NotCreated) == Some(1);
         std::mem::replace(&mut was_failing, is_failing) != is_failing
     };
     (0..7200).step_by(60).filter(is_change).collect()
@@ -125,7 +125,7 @@ fn only_controllers_of_pods_count_and_a_new_failure_keeps_its_page_undecided() {
 
     let [early, late] = [220, 300].map(|second| {
         let mut report = PodReport::default();
-        watch.add_to(&mut report, START + second);
+        watch.add_to_report(&mut report, START + second);
         report
     });
     assert_eq!(early.undecided.iter().map(Workload::to_string).collect::<Vec<_>>(), ["kube-system/CronJob/backup"]);
@@ -223,7 +223,7 @@ proptest! {
         let mut watch = CreationWatch::default();
         watch.update(listed, last);
         let mut report = PodReport::default();
-        watch.add_to(&mut report, last + 600);
+        watch.add_to_report(&mut report, last + 600);
         for workload in report.undecided.iter().chain(report.failing.iter().map(|failing| &failing.workload)) {
             prop_assert!(!workload.to_string().contains([' ', ';', '`', '$', '\'']));
         }

@@ -16,7 +16,7 @@ impl PodObject {
     pub(in crate::advice::pods) fn describe(&self, times: ClockTimes) -> Option<PodDescription> {
         let pod = PodSummary::new(self, None, times);
         let failing = pod.fault_at(times.now);
-        let is_unready = self.containers().any(|(container, is_init)| !is_init && !container.ready);
+        let is_unready = self.containers_with_init_flag().any(|(container, is_init)| !is_init && !container.ready);
         if failing.is_none() && !is_unready {
             return None;
         }
@@ -27,12 +27,14 @@ impl PodObject {
         let mut lines = vec![format!("pod {} of {workload}, {phase}: {detail}", sanitised_name(&self.metadata.name))];
         lines.extend(failing.and_then(|failing| failing.message.as_ref()).map(|message| format!("  {message}")));
 
-        let troubled = self.containers().filter(|(container, _)| !container.ready || container.restart_count > 0);
+        let troubled =
+            self.containers_with_init_flag().filter(|(container, _)| !container.ready || container.restart_count > 0);
         lines.extend(troubled.map(|(container, _)| describe_container(container)));
 
         let symptom = failing.map(|failing| {
-            let container =
-                self.containers().find(|(container, _)| Some(&container.name) == failing.container.as_ref());
+            let container = self
+                .containers_with_init_flag()
+                .find(|(container, _)| Some(&container.name) == failing.container.as_ref());
             let exit = container.and_then(|(container, _)| container.last_exit());
             let exit = exit.map(|exit| format!(", status {} ({})", exit.exit_code, sanitised_reason(&exit.reason)));
             format!("{}{}", failing.fault, exit.unwrap_or_default())

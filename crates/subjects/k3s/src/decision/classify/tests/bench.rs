@@ -3,7 +3,7 @@
 use super::super::*;
 use crate::collector::certificates::Certificate;
 use crate::collector::files::Mount;
-use crate::decision::{Decider, Decision, DecisionInput};
+use crate::decision::{Decision, DecisionInput, K3sDecider};
 use crate::log::fatal::Fatal;
 use crate::probes::sample::RestartProspects;
 use crate::settings::NodeRole;
@@ -171,7 +171,7 @@ pub(super) fn found(sample: &Sample) -> Finding {
 
 /// Decides on one sample and records it, as the sampler does.
 pub(crate) fn decide(
-    decider: &mut Decider,
+    decider: &mut K3sDecider,
     sample: &Sample,
     state: &UnitState,
     prospects: RestartProspects,
@@ -182,10 +182,10 @@ pub(crate) fn decide(
     let input = DecisionInput {
         sample,
         unit,
-        prospects,
+        restart_prospects: prospects,
         credential_fails: false,
         datastore_hosts: None,
-        has_untried_volume: false,
+        has_data_volume_changed: false,
     };
     let decision = decider.decide(sample.at, input);
     decider.record_sample(&decision.finding, sample, state);

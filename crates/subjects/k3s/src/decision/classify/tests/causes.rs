@@ -37,12 +37,13 @@ fn rule(role: NodeRole, state: AssumedState, log: &str) -> String {
 #[test]
 fn a_rule_for_a_specific_cause_wins_over_general_symptom_rules_in_every_k3s_state() {
     let table = RuleTable::built_in();
-    let (exits, symptoms): (Vec<_>, Vec<_>) = fixtures(RuleTable::is_general).into_iter().partition(|(_, exit)| *exit);
+    let (exits, symptoms): (Vec<_>, Vec<_>) =
+        fixtures(RuleTable::is_general_rule).into_iter().partition(|(_, exit)| *exit);
     // Repeat the symptom lines three times, so that they rank as the most significant errors.
     let symptoms = symptoms.into_iter().map(|(lines, _)| lines).collect::<String>().repeat(3);
 
     let mut compared = 0;
-    for (cause, is_exit) in fixtures(RuleTable::is_specific) {
+    for (cause, is_exit) in fixtures(RuleTable::is_specific_rule) {
         for (role, state) in [
             (NodeRole::Server, AssumedState::Starting),
             (NodeRole::Server, AssumedState::Unready),
@@ -52,8 +53,8 @@ fn a_rule_for_a_specific_cause_wins_over_general_symptom_rules_in_every_k3s_stat
         ] {
             let alone = rule(role, state, &cause);
             let alone = table.row(&alone).unwrap();
-            assert!(!table.is_general(alone), "{} takes this in {state:?}:\n{cause}", alone.name);
-            if !table.is_specific(alone) {
+            assert!(!table.is_general_rule(alone), "{} takes this in {state:?}:\n{cause}", alone.name);
+            if !table.is_specific_rule(alone) {
                 continue;
             }
 

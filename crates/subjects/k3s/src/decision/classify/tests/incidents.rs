@@ -40,7 +40,7 @@ impl Node {
     fn enter(&mut self, word: UnitWord, sample: Sample) -> [Finding; 2] {
         let state = self.unit(word);
         if self.driver.history.follow_unit(&state) {
-            self.steady.forget();
+            self.steady.forget_last_exit();
         }
 
         let unit = ObservedUnit { state: &state, since: at(20_000), exit_zero: ExitZero::Operator };
@@ -87,7 +87,7 @@ fn a_start_by_hand_is_not_explained_by_the_runs_before_it() {
 
         // The collector still reports the old line after an exit that logged none.
         for finding in [node.exits(None), node.starts(true)].concat() {
-            assert!(!finding.page && log_line(&finding).is_none(), "{finding}");
+            assert!(!finding.page && quoted_log_line(&finding).is_none(), "{finding}");
         }
     }
 }
@@ -156,7 +156,7 @@ fn within_a_crash_loop_the_cause_is_steady_and_only_an_exit_asks_for_a_step() {
         let first = node.loops(line, 2).pop().unwrap();
 
         for (index, finding) in node.loops(line, 6).iter().enumerate() {
-            assert!(finding.page && log_line(finding) == Some(line), "{finding}");
+            assert!(finding.page && quoted_log_line(finding) == Some(line), "{finding}");
             assert_eq!(node.digest(finding), node.digest(&first), "{finding}");
 
             let is_before_sample_of_exit = index % 4 == 2;
@@ -170,7 +170,7 @@ fn a_new_fatal_line_replaces_the_cause_of_a_crash_loop() {
     let mut node = Node::new();
     let port = node.loops(PORT, 2).pop().unwrap();
     let unknown = node.loops(UNKNOWN, 1).pop().unwrap();
-    assert_eq!(log_line(&unknown), Some(UNKNOWN));
+    assert_eq!(quoted_log_line(&unknown), Some(UNKNOWN));
 
     let typo = node.loops(TYPO, 1).pop().unwrap();
     assert_ne!(node.digest(&port), node.digest(&typo));
@@ -200,7 +200,7 @@ fn a_crash_loop_whose_line_never_repeats_keeps_its_old_cause_for_one_exit_only()
 
     for line in ["panic: one thing", "panic: another"] {
         let finding = node.loops(line, 1).pop().unwrap();
-        assert!(finding.page && log_line(&finding) == Some(line), "{finding}");
+        assert!(finding.page && quoted_log_line(&finding) == Some(line), "{finding}");
     }
 }
 

@@ -102,8 +102,11 @@ fn a_minor_line_is_quoted_only_if_k3s_fails_with_no_other_error_and_it_vetoes_no
         r#"time="2027-01-03T01:28:04Z" level=info msg="error in remotedialer server [400]: websocket: close 1006 (abnormal closure): unexpected EOF""#,
     ] {
         let alone = found(&logged(&silent(), 1, &[line.into()], 9));
-        assert_eq!((log_line(&alone), alone.act), (Some(line), RuleAction::Restart));
-        assert_eq!(log_line(&found(&logged(&silent(), 1, &[ERROR.into(), line.into(), line.into()], 2))), Some(ERROR));
+        assert_eq!((quoted_log_line(&alone), alone.act), (Some(line), RuleAction::Restart));
+        assert_eq!(
+            quoted_log_line(&found(&logged(&silent(), 1, &[ERROR.into(), line.into(), line.into()], 2))),
+            Some(ERROR)
+        );
         assert_eq!(found(&logged(&well(), 1, &[line.into()], 9)), found(&well()));
     }
 }

@@ -6,7 +6,7 @@ use super::bench::*;
 use super::logs::of_run;
 use crate::collector::report::RestartFacts;
 use crate::decision::restart_trial::TrialRestartPolicy;
-use crate::decision::{Decider, Decision};
+use crate::decision::{Decision, K3sDecider};
 use crate::diagnose::{DiagnosisScenario, diagnose, input};
 use crate::log::ErrorTally;
 use crate::probes::sample::RestartProspects;
@@ -34,7 +34,7 @@ fn failing(check: &str) -> Sample {
 
 /// A server on default settings, whose log grows while it is sampled.
 struct Server {
-    decider: Decider,
+    decider: K3sDecider,
     unit: UnitState,
     unread: VecDeque<(u64, String)>,
     tally: ErrorTally,
@@ -43,9 +43,9 @@ struct Server {
 
 impl Server {
     fn logging(lines: &[(u64, &str)]) -> Self {
-        let policy = TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false };
+        let policy = TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: false };
         Self {
-            decider: Decider::new(&K3sConfig::new(NodeRole::Server), policy),
+            decider: K3sDecider::new(&K3sConfig::new(NodeRole::Server), policy),
             unit: unit(UnitWord::Active),
             unread: lines.iter().map(|(second, line)| (*second, (*line).to_owned())).collect(),
             tally: ErrorTally::default(),
@@ -76,7 +76,7 @@ impl Server {
             self.decider.follow_unit(&self.unit);
             let decision = decide(&mut self.decider, &sample, &self.unit, prospects);
             let response = |finding: &Finding| (finding.verdict, finding.act, finding.page);
-            assert_eq!(response(&decision.shown), response(&decision.finding), "only the words may change");
+            assert_eq!(response(&decision.shown_finding), response(&decision.finding), "only the words may change");
             if self.now >= end {
                 return decision;
             }
@@ -89,7 +89,7 @@ fn a_partition_is_not_blamed_on_a_peers_restart() {
     for healthy_until in ["18:42:05", "18:42:45"] {
         let mut server = Server::replaying(&journal("partitioned-server"));
         server.until(time(healthy_until), &well());
-        let shown = server.until(time("18:43:00"), &failing("etcd")).shown;
+        let shown = server.until(time("18:43:00"), &failing("etcd")).shown_finding;
 
         assert!(shown.page && shown.says.contains("quorum"), "{shown}");
     }
@@ -101,9 +101,13 @@ fn an_error_is_no_cause_once_k3s_has_worked_through_it() {
         for (healthy_until, is_cause) in [(10, true), (40, false)] {
             let mut server = Server::logging(&[(0, line); 3]);
             server.until(healthy_until, &well());
-            let shown = server.until(60, &failing("etcd")).shown;
+            let shown = server.until(60, &failing("etcd")).shown_finding;
 
-            assert_eq!((shown.says.contains(advice), log_line(&shown).is_some()), (is_cause, is_cause), "{shown}");
+            assert_eq!(
+                (shown.says.contains(advice), quoted_log_line(&shown).is_some()),
+                (is_cause, is_cause),
+                "{shown}"
+            );
             assert_eq!(shown.reason == Reason::DiskFull, is_cause && line == DISK);
         }
     }
@@ -114,13 +118,13 @@ fn an_error_from_before_the_outage_keeps_its_veto() {
     let mut server = Server::logging(&[(0, LOCKED); 3]);
     server.until(60, &well());
 
-    let shown = server.until(300, &failing("informer-sync")).shown;
+    let shown = server.until(300, &failing("informer-sync")).shown_finding;
     assert_eq!(shown.act, RuleAction::None);
     assert!(
         shown.says.contains("fails /readyz. It is not restarted yet") && shown.detail.contains("locked"),
         "{shown}"
     );
-    assert_eq!(server.until(320, &failing("informer-sync")).shown.act, RuleAction::Restart);
+    assert_eq!(server.until(320, &failing("informer-sync")).shown_finding.act, RuleAction::Restart);
 }
 
 #[test]
@@ -128,7 +132,7 @@ fn passing_probes_do_not_disprove_an_error_that_they_cannot_see() {
     let mut server = Server::logging(&[(0, "ERRO[0001] database disk image is malformed")]);
     server.until(30, &well());
 
-    assert_eq!(server.until(50, &failing("etcd")).shown.row, "sqlite-damaged");
+    assert_eq!(server.until(50, &failing("etcd")).shown_finding.row, "sqlite-damaged");
 }
 
 #[test]
@@ -137,9 +141,9 @@ fn a_removal_that_was_logged_once_stays_the_same_fault() {
     let first = server.until(time("19:15:05"), &failing("etcd"));
     let later = server.until(time("19:16:53"), &failing("etcd"));
 
-    assert_eq!([&first.shown.row, &later.shown.row], ["etcd-membership"; 2]);
-    assert_eq!(later.reading, first.reading);
-    assert!(later.shown.detail.starts_with("2 min ago, log: "), "{}", later.shown);
+    assert_eq!([&first.shown_finding.row, &later.shown_finding.row], ["etcd-membership"; 2]);
+    assert_eq!(later.reading_to_sign, first.reading_to_sign);
+    assert!(later.shown_finding.detail.starts_with("2 min ago, log: "), "{}", later.shown_finding);
 }
 
 #[test]
@@ -153,7 +157,7 @@ fn a_named_cause_gives_way_only_to_evidence() {
     ];
 
     for (case, lines, rule) in cases {
-        assert_eq!(Server::logging(lines).until(400, &failing("etcd")).shown.row, rule, "{case}");
+        assert_eq!(Server::logging(lines).until(400, &failing("etcd")).shown_finding.row, rule, "{case}");
     }
 }
 
@@ -170,13 +174,13 @@ fn a_named_cause_ends_with_its_outage_or_a_start_by_hand() {
     let restarted = Server { unit: of_run(2, UnitWord::Active), ..named() };
 
     for mut server in [recovered, restarted] {
-        assert_eq!(server.until(130, &failing("etcd")).shown.row, "datastore-refuses");
+        assert_eq!(server.until(130, &failing("etcd")).shown_finding.row, "datastore-refuses");
     }
 }
 
 #[test]
 fn a_named_cause_does_not_prolong_its_veto() {
-    let shown = Server::logging(&[(0, DISK)]).until(80, &silent()).shown;
+    let shown = Server::logging(&[(0, DISK)]).until(80, &silent()).shown_finding;
 
     assert_eq!((&*shown.row, shown.act), ("api-silent", RuleAction::Restart));
 }
@@ -194,9 +198,9 @@ fn a_tombstone_vetoes_every_restart() {
         let decided = |has_tombstone| {
             Server { unit: unit(word), ..Server::logging(&[]) }.until(400, &Sample { has_tombstone, ..probes.clone() })
         };
-        assert!(decided(false).reading.class.is_some_and(FaultClass::is_votable), "{case}");
+        assert!(decided(false).reading_to_sign.class.is_some_and(FaultClass::is_votable), "{case}");
 
-        let Decision { shown, reading, forecast, .. } = decided(true);
+        let Decision { shown_finding: shown, reading_to_sign: reading, forecast, .. } = decided(true);
         assert_eq!((reading.class, forecast.restart), (Some(FaultClass::Environment), None), "{case}");
         assert!(shown.page && shown.says.contains("Rejoin a server"), "{case}: {shown}");
     }
@@ -208,7 +212,7 @@ fn a_slow_server_pages_about_its_own_port_only_if_requests_keep_failing() {
     let (_, line) = journal.lines().find(|line| line.contains("/v1-k3s/config")).unwrap().split_once("]: ").unwrap();
     let starting = |times, seconds| {
         let mut server = Server { unit: unit(UnitWord::Activating), ..Server::logging(&vec![(120, line); times]) };
-        server.until(seconds, &Sample { age: Some(Duration::from_secs(seconds)), ..silent() }).shown
+        server.until(seconds, &Sample { age: Some(Duration::from_secs(seconds)), ..silent() }).shown_finding
     };
 
     for shown in [starting(1, 140), starting(1, 290)] {
@@ -251,5 +255,5 @@ fn a_saved_log_shows_a_removal_however_long_it_goes_on() {
     let finding = diagnosed(&journal("removed-server"));
 
     assert_eq!(finding.row, "etcd-member-removed");
-    assert!(log_line(&finding).unwrap().contains("permanently removed"), "{finding}");
+    assert!(quoted_log_line(&finding).unwrap().contains("permanently removed"), "{finding}");
 }

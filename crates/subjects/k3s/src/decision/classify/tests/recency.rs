@@ -35,7 +35,7 @@ fn a_fixed_error_gives_way_to_any_newer_one_without_causing_a_restart() {
 
         for finding in [after_restart, in_one_run] {
             assert_eq!((&*finding.row, finding.page, finding.act), (rule, true, RuleAction::None), "{finding}");
-            assert_eq!(log_line(&finding), Some(line));
+            assert_eq!(quoted_log_line(&finding), Some(line));
             assert!(finding.reason != Reason::Auth && !finding.to_string().contains("token"), "{finding}");
         }
     }

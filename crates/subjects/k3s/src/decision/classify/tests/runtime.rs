@@ -9,7 +9,7 @@ use crate::probes::node::NodeCondition;
 use crate::probes::pressure::ResourceLevel;
 use crate::probes::sample::CutOff;
 use crate::settings::NodeRole;
-use crate::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
+use crate::settings::discovery::eviction::usage::{EvictionResource, ResourceUsage};
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
 
 fn with_runtime(
@@ -37,7 +37,7 @@ fn a_damaged_database_pages_at_once_and_vetoes_a_restart_in_every_state() {
         let sample = with_runtime(base, ContainerdState::Absent, false, 0, Some(ContainerdFault::MetadataDamaged));
         let finding = Driver::new(judge()).sample(&sample, &unit(word));
         assert_eq!(outcome(&finding), ("containerd-database-damaged", RuleAction::None, true), "{finding}");
-        assert_eq!(log_line(&finding), Some("the reason"));
+        assert_eq!(quoted_log_line(&finding), Some("the reason"));
         assert!(sample.containerd_failure().is_some_and(|failure| failure.fault != ContainerdFault::Other));
     }
 }
@@ -143,7 +143,8 @@ fn every_symptom_of_a_stopped_server_is_one_fault_of_its_worker() {
 fn pressure_changes_no_finding() {
     let place = "/".into();
     let setting = String::new();
-    let usage = ResourceUsage { place, resource: DiskResource::Bytes, free: 1, capacity: 100, threshold: 5, setting };
+    let usage =
+        ResourceUsage { place, resource: EvictionResource::Bytes, free: 1, capacity: 100, threshold: 5, setting };
     let levels = Some(vec![ResourceLevel { usage, rate: None, near: true, ends_in: None }]);
     let condition =
         |(kind, _): (&str, &str)| NodeCondition { kind: kind.into(), status: Some(true), message: String::new() };

@@ -1,6 +1,6 @@
 //! Measures the node's memory and process ids from `/proc` and `/sys`. `root` is `/`, except in tests.
 
-use super::usage::{DiskResource, ResourceUsage};
+use super::usage::{EvictionResource, ResourceUsage};
 use std::path::Path;
 
 fn read_text(path: impl AsRef<Path>) -> Option<String> {
@@ -24,7 +24,7 @@ fn read_meminfo<const N: usize>(root: &Path, names: [&str; N]) -> Option<[u64; N
     values?.try_into().ok()
 }
 
-fn usage_without_threshold(place: &str, resource: DiskResource, used: u64, capacity: u64) -> ResourceUsage {
+fn usage_without_threshold(place: &str, resource: EvictionResource, used: u64, capacity: u64) -> ResourceUsage {
     let free = capacity.saturating_sub(used);
     ResourceUsage { place: place.to_owned(), resource, free, capacity, threshold: 0, setting: String::new() }
 }
@@ -36,7 +36,7 @@ pub(crate) fn measure_kernel_memory(root: &Path) -> Option<ResourceUsage> {
     let zfs_cache = read_freeable_zfs_cache(root).unwrap_or(0);
     Some(usage_without_threshold(
         "the node's memory",
-        DiskResource::Memory,
+        EvictionResource::Memory,
         total.saturating_sub(available + zfs_cache),
         total,
     ))
@@ -54,7 +54,7 @@ pub(crate) fn measure_kubelet_memory(root: &Path) -> Option<ResourceUsage> {
     let [total, inactive, pages @ ..] =
         read_meminfo(root, ["MemTotal", "Inactive(file)", "AnonPages", "Cached", "Buffers", "SwapCached"])?;
     let working_set = pages.iter().sum::<u64>().saturating_sub(inactive);
-    Some(usage_without_threshold("memory, as the kubelet counts it,", DiskResource::Memory, working_set, total))
+    Some(usage_without_threshold("memory, as the kubelet counts it,", EvictionResource::Memory, working_set, total))
 }
 
 /// Measures the memory of the pods' cgroup, because the kubelet applies its memory threshold there too. The cgroup's
@@ -69,7 +69,7 @@ pub(crate) fn measure_pod_memory(root: &Path) -> Option<ResourceUsage> {
         let working_set = read_number(group.join(used))?.saturating_sub(inactive);
         Some(usage_without_threshold(
             "the pods' memory",
-            DiskResource::Memory,
+            EvictionResource::Memory,
             working_set,
             read_number(group.join(limit))?,
         ))
@@ -82,5 +82,10 @@ pub(crate) fn measure_pids(root: &Path) -> Option<ResourceUsage> {
     let limits = ["pid_max", "threads-max"].map(|name| read_number(root.join("proc/sys/kernel").join(name)));
     // Read the thread count from the fourth field of `/proc/loadavg`, which has the form `RUNNING/TOTAL`.
     let threads = read_text(root.join("proc/loadavg"))?.split([' ', '/']).nth(4)?.parse().ok()?;
-    Some(usage_without_threshold("the process table", DiskResource::Pids, threads, limits.into_iter().flatten().min()?))
+    Some(usage_without_threshold(
+        "the process table",
+        EvictionResource::Pids,
+        threads,
+        limits.into_iter().flatten().min()?,
+    ))
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 
 closed_set!(
+/// A resource whose shortage makes the kubelet evict pods.
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    DiskResource {
+    EvictionResource {
         Bytes = "bytes",
         Inodes = "inodes",
         Memory = "memory",
@@ -16,7 +17,7 @@ closed_set!(
     }
 );
 
-impl DiskResource {
+impl EvictionResource {
     pub(crate) const fn is_disk(self) -> bool {
         matches!(self, Self::Bytes | Self::Inodes)
     }
@@ -28,7 +29,7 @@ pub struct ResourceUsage {
     /// A file system's mount point. For other resources, a name for the measured pool, such as `the pods' memory`.
     #[serde(rename = "mount_point")]
     pub place: String,
-    pub resource: DiskResource,
+    pub resource: EvictionResource,
     pub free: u64,
     pub capacity: u64,
     /// The kubelet evicts pods when `free` is below this.
@@ -46,9 +47,9 @@ impl ResourceUsage {
     /// The headroom below which a warning is due.
     pub(crate) fn warning_margin(&self) -> u64 {
         match self.resource {
-            DiskResource::Bytes | DiskResource::Inodes => self.threshold.min(self.capacity / 20),
-            DiskResource::Memory => (self.capacity / 20).min(1 << 30),
-            DiskResource::Pids => self.capacity / 10,
+            EvictionResource::Bytes | EvictionResource::Inodes => self.threshold.min(self.capacity / 20),
+            EvictionResource::Memory => (self.capacity / 20).min(1 << 30),
+            EvictionResource::Pids => self.capacity / 10,
         }
     }
 

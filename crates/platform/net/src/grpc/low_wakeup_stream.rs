@@ -12,24 +12,25 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::UnixStream;
 
-pub(super) struct QuietStream {
+/// A Unix stream that wakes its process only for incoming data, and not whenever the peer has read a message.
+pub(super) struct LowWakeupStream {
     socket: AsyncFd<net::UnixStream>,
     /// A second descriptor, which waits for free space. It exists only while the socket's buffer is full.
     blocked: Option<AsyncFd<net::UnixStream>>,
 }
 
 #[allow(deprecated, reason = "the replacement is unsafe, and an owned stream meets its conditions")]
-fn register(socket: net::UnixStream, interest: Interest) -> io::Result<AsyncFd<net::UnixStream>> {
+fn register_with_runtime(socket: net::UnixStream, interest: Interest) -> io::Result<AsyncFd<net::UnixStream>> {
     AsyncFd::with_interest(socket, interest)
 }
 
-impl QuietStream {
+impl LowWakeupStream {
     pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
-        Ok(Self { socket: register(stream.into_std()?, Interest::READABLE)?, blocked: None })
+        Ok(Self { socket: register_with_runtime(stream.into_std()?, Interest::READABLE)?, blocked: None })
     }
 }
 
-impl AsyncRead for QuietStream {
+impl AsyncRead for LowWakeupStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
             let mut readable = ready!(self.socket.poll_read_ready(cx))?;
@@ -46,7 +47,7 @@ impl AsyncRead for QuietStream {
     }
 }
 
-impl AsyncWrite for QuietStream {
+impl AsyncWrite for LowWakeupStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
@@ -71,7 +72,9 @@ impl AsyncWrite for QuietStream {
 
             match &self.blocked {
                 Some(blocked) => ready!(blocked.poll_write_ready(cx))?.clear_ready(),
-                None => self.blocked = Some(register(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?),
+                None => {
+                    self.blocked = Some(register_with_runtime(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?)
+                }
             }
         }
     }
@@ -93,8 +96,8 @@ mod tests {
     #[tokio::test]
     async fn more_than_the_sockets_buffer_arrives_whole_and_is_followed_by_the_end() {
         let (near, far) = UnixStream::pair().unwrap();
-        let mut writer = QuietStream::new(near).unwrap();
-        let mut reader = QuietStream::new(far).unwrap();
+        let mut writer = LowWakeupStream::new(near).unwrap();
+        let mut reader = LowWakeupStream::new(far).unwrap();
         let sent: Vec<u8> = (0..=250).cycle().take(4_000_000).collect();
 
         let mut received = Vec::new();
