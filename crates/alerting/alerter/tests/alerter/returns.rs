@@ -39,15 +39,10 @@ fn a_job_that_fails_one_run_in_three_stays_open_until_three_in_a_row_succeed() {
 #[test]
 fn a_skipped_run_ends_the_page_of_a_job_that_failed_again() {
     let mut bench = Bench::new();
-    bench.runs_job("F.F").recovers("db").run(HOUR);
-    assert_eq!(bench.open.len(), 1);
+    assert_eq!(bench.runs_job("F.F.").run(HOUR).open.len(), 1);
 
-    let idle = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
     let skipped = UnitContext { is_job: true, is_skipped: true, ..UnitContext::default() };
-    bench.with("db", |db| {
-        db.runs.update_from_context(&skipped);
-        db.runs.observe(Timestamp::ZERO, &idle, &skipped);
-    });
+    bench.with("db", |db| db.runs.update_from_context(&skipped));
     assert_eq!(bench.run(60).open.len(), 0);
 }
 
