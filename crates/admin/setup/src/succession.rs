@@ -73,7 +73,7 @@ pub fn sign_next(
     let keys = RosterKeys {
         operator,
         warden: keys::load(&paths.warden_key())?.public(),
-        personas
+        personas: personas
             .map(|persona| Ok((persona.clone(), keys::load(&paths.persona_key(persona))?.public())))
             .collect::<Result<_, KeyFileError>>()?,
     };

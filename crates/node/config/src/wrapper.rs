@@ -60,7 +60,7 @@ impl WrapperSettings {
             ping: node.policy.timing.ping,
             broken_ticks: node.policy.timing.broken_ticks,
             has_custom_repair: has_runbook || ladder.iter().any(is_custom),
-            rollback
+            rollback: rollback
                 .map(|step| RollbackSettings { consent: step.consent, personas: persona_footprints(node) }),
         })
     }

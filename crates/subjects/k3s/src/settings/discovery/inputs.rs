@@ -35,7 +35,7 @@ pub(crate) fn list_start_inputs(root: &Path, unit: &str, data_dir: &Path) -> Opt
             .iter()
             .flat_map(|name| SEARCH_PATH.map(|path| Path::new(path).join(name)))
             .collect(),
-        files
+        files: files
             .chain(CONTAINERD_TEMPLATES.map(|template| data_dir.join(template)))
             .chain(drop_ins::list_operator_files(root, data_dir))
             .collect(),

@@ -432,7 +432,7 @@ fn parse_conditions(
         role: written.role.map(RoleWord::to_role),
         unit: written.unit.0.clone(),
         older_than: written.older_than.map(|length| length.0),
-        ports
+        ports: ports
             .iter()
             .filter(|(_, words)| !words.0.is_empty())
             .map(|(port, words)| (*port, words.0.clone()))
