@@ -3,8 +3,8 @@
 //! The first matching rule wins:
 //! 1. The unit's state cannot be read: UNKNOWN.
 //! 2. systemd's state ([`classify_with_stop_intent`]): a crash is DOWN CRASH; an operator stop or a transition is
-//! UNKNOWN. 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none
-//! yet, is
+//!    UNKNOWN.
+//! 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none yet, is
 //!    UNKNOWN.
 //! 4. A wrapper's ticks: ENVIRONMENT is reported without a vote; [`Timing::broken_ticks`] failures in a row are DOWN
 //!    BROKEN. A CLI that cannot be started is ENVIRONMENT if the persona has never worked: it is not installed yet.
