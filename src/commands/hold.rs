@@ -12,7 +12,7 @@ use zeta_bft_settings::duration::{self, DurationError};
 
 /// Pause repairs of a subject, for example during maintenance.
 ///
-/// The subject keeps running and its health is still shown. End the hold with `zeta-bft release`.
+/// The subject keeps running and its health is shown, but it does not page. End the hold with `zeta-bft release`.
 ///
 /// With `[posts]`, holding a persona also ends its running tick and starts no other, on any vendor.
 #[derive(Debug, clap::Args)]
