@@ -16,7 +16,7 @@ use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use action::load_step_names;
 use jiff::Timestamp;
-use retries::{Folding, RetrySeries};
+use retries::{EntryVisibility, RetrySeries};
 use std::borrow::Borrow;
 use std::process::ExitCode;
 use tonic::Streaming;
@@ -230,9 +230,9 @@ fn print_events(
                     json_line(&JsonHistoryEntry::new(&entry))?
                 } else {
                     let folded = match hindsight.retries.folding(&entry) {
-                        Folding::Shown => String::new(),
-                        Folding::Folded => continue,
-                        Folding::EndsFoldedSeries(count) => {
+                        EntryVisibility::Shown => String::new(),
+                        EntryVisibility::Folded => continue,
+                        EntryVisibility::EndsFoldedSeries(count) => {
                             terminal.wrap_lines(&retries::folded_line(&entry.subject, count))
                         }
                     };

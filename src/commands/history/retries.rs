@@ -19,7 +19,7 @@ pub(super) struct RetrySeries {
 
 /// How an entry is printed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Folding {
+pub(super) enum EntryVisibility {
     Shown,
     Folded,
     /// It ends a series, of which this many entries were folded.
@@ -46,17 +46,17 @@ impl RetrySeries {
     }
 
     /// Decides how `entry` is printed. The first and the last retry of a series are shown, and the others are folded.
-    pub(super) fn folding(&self, entry: &HistoryEntry) -> Folding {
+    pub(super) fn folding(&self, entry: &HistoryEntry) -> EntryVisibility {
         let all = self.series.get(&entry.subject).map_or(&[][..], Vec::as_slice);
         let begun_before_entry = &all[..all.partition_point(|series| series[0] < entry.seq)];
         let Some(series) = begun_before_entry.last().filter(|series| series.len() >= MIN_SERIES) else {
-            return Folding::Shown;
+            return EntryVisibility::Shown;
         };
 
         match series.binary_search(&entry.seq) {
-            Ok(index) if index == series.len() - 1 => Folding::EndsFoldedSeries(series.len() - 2),
-            Ok(_) => Folding::Folded,
-            Err(_) => Folding::Shown,
+            Ok(index) if index == series.len() - 1 => EntryVisibility::EndsFoldedSeries(series.len() - 2),
+            Ok(_) => EntryVisibility::Folded,
+            Err(_) => EntryVisibility::Shown,
         }
     }
 }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn the_middle_of_a_series_is_folded_and_a_step_or_another_result_ends_the_series() {
-        use Folding::{EndsFoldedSeries, Folded, Shown};
+        use EntryVisibility::{EndsFoldedSeries, Folded, Shown};
         let lines = [
             ("shop", "", "failed", Shown),
             ("shop", "retry", "failed", Shown),
@@ -96,7 +96,7 @@ mod tests {
             ("db", "", "failed", Shown),
             ("db", "retry", "failed", Shown),
         ];
-        let entry = |(seq, (subject, kind, outcome, _)): (u64, &(&str, &str, &str, Folding))| HistoryEntry {
+        let entry = |(seq, (subject, kind, outcome, _)): (u64, &(&str, &str, &str, EntryVisibility))| HistoryEntry {
             seq,
             subject: (*subject).into(),
             outcome: Some((*outcome).into()),

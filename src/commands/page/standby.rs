@@ -43,8 +43,8 @@ impl SecretVersion {
     }
 }
 
-/// Checks the warden once per `interval` and sends its heartbeats, until there is more to do. `secret_at_start` is the
-/// version of the heartbeat's secret URL with which the unit started.
+/// Checks the warden once per `interval` and sends its heartbeats. Returns when the unit must be started again, or can
+/// no longer stay on standby. `secret_at_start` is the version of the heartbeat's secret URL with which it started.
 pub(super) async fn run(
     paths: &Paths,
     interval: Duration,

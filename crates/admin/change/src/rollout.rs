@@ -46,8 +46,10 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let view = committee::query_quorum_view(committee.paths);
     let members = || draft.settings.personas.keys();
-    let reporting =
-        members().filter(|name| view.as_ref().is_some_and(|view| is_reporting(view, name))).cloned().collect();
+    let reporting = members()
+        .filter(|name| view.as_ref().is_some_and(|view| is_live_or_quarantined(view, name)))
+        .cloned()
+        .collect();
     let mut rollout = Rollout { draft, committee, expected_agents: reporting };
     let (tick_ending_steps, other_steps): (Vec<_>, Vec<_>) =
         plan.steps.iter().partition(|step| step.ticking_daemon().is_some());
@@ -89,7 +91,7 @@ pub(super) fn run(
 }
 
 /// Whether the warden sees the agent of persona `name` as live, or has quarantined it.
-fn is_reporting(view: &QuorumView, name: &PersonaId) -> bool {
+fn is_live_or_quarantined(view: &QuorumView, name: &PersonaId) -> bool {
     committee::persona_view(view, name).is_some_and(|persona| persona.live || persona.quarantined)
 }
 
@@ -156,7 +158,7 @@ impl Rollout<'_> {
                     let Some(view) = committee::query_quorum_view(paths) else { return Ok(false) };
                     let is_quarantined =
                         committee::persona_view(&view, name).is_some_and(|persona| persona.quarantined);
-                    is_quarantined || (is_reporting(&view, name) && session(&view) != old_session)
+                    is_quarantined || (is_live_or_quarantined(&view, name) && session(&view) != old_session)
                 }
                 Daemon::Wrapper(name) => std::os::unix::net::UnixStream::connect(paths.wrapper_socket(name)).is_ok(),
                 _ => true,
@@ -208,7 +210,7 @@ impl Rollout<'_> {
             for name in self
                 .expected_agents
                 .iter()
-                .filter(|name| !is_reporting(&view, name) || (must_vote && has_other_policy(name)))
+                .filter(|name| !is_live_or_quarantined(&view, name) || (must_vote && has_other_policy(name)))
             {
                 let agent = Daemon::Agent(name.clone());
                 if matches!(

@@ -19,9 +19,9 @@ pub(super) struct GoodRuns {
 }
 
 impl GoodRuns {
-    /// The count at a first page. `is_return` says that an earlier page was resolved only recently.
-    pub(super) fn new(is_return: bool) -> Self {
-        Self { has_relapsed: is_return, ..Self::default() }
+    /// Starts counting at zero. A job `has_relapsed` if it has failed again soon after a good run.
+    pub(super) fn new(has_relapsed: bool) -> Self {
+        Self { has_relapsed, ..Self::default() }
     }
 
     pub(super) fn is_default(&self) -> bool {

@@ -140,7 +140,7 @@ impl AlerterMemory {
     }
 
     /// Gives each problem that has not paged its whole wait again. Call it after a reboot.
-    pub fn forget_waits(&mut self) {
+    pub fn restart_page_delays(&mut self) {
         self.0.retain(SavedGroup::has_paged);
         for saved in &mut self.0 {
             saved.spells.clear();

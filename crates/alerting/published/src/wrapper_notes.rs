@@ -70,7 +70,7 @@ pub struct WrapperNotes {
     pub calls: Option<FailedCallsNote>,
     /// Whether the last tick's error line names files that have changed since the last working tick.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub names_changes: bool,
+    pub error_names_changed_files: bool,
     /// Why ticks are being skipped.
     pub idle: Option<IdleReason>,
     /// Whether the persona has reached its daily cost limit. Always false with guard posts, which enforce the limits.

@@ -66,7 +66,7 @@ impl PulseExchange {
         connected: impl Iterator<Item = &'a PersonaId>,
     ) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
-        let mut is_read_by_all = true;
+        let mut do_all_peers_read_own_pulse = true;
         self.accepted_peer_pids.clear();
 
         for name in connected {
@@ -74,7 +74,7 @@ impl PulseExchange {
                 let pid = context.units.main_pid(&peer.unit)?;
                 Some((pid, peer.reader.read(pid)?, peer))
             });
-            is_read_by_all &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads_pulse_of(self.pid));
+            do_all_peers_read_own_pulse &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads_pulse_of(self.pid));
             let Some((pid, pulse, peer)) = read else { continue };
 
             let now = clock::now();
@@ -94,7 +94,7 @@ impl PulseExchange {
         }
 
         self.written_at = clock::now();
-        machine.step(self.written_at, AgentInput::OwnPulseIsRead(is_read_by_all));
+        machine.step(self.written_at, AgentInput::OwnPulseIsRead(do_all_peers_read_own_pulse));
         self.write_own_pulse();
         fetches
     }

@@ -116,7 +116,7 @@ impl TickJudge {
         history.restore = settings.restore_attempt();
 
         let verdict = self.judge_and_store(job, &mut history, &observed).await;
-        cli.store_history(history.cli, verdict.saves_cli);
+        cli.store_history(history.cli, verdict.should_save_cli_copy);
         settings.apply_verdict(history.restore, &verdict).await;
         verdict
     }

@@ -253,7 +253,7 @@ impl TickPipeline {
 
         if job.reporting.quiet_interval.is_some() {
             self.schedule.quiet.record_tested_cli(job, &mut self.keeper).await;
-            self.schedule.login.ask_if_unknown(job).await?;
+            self.schedule.login.record_login_if_unknown(job).await?;
         }
         Some(())
     }

@@ -98,7 +98,7 @@ impl ParsedLog {
         for entry in entries {
             let lines = entry.message.lines().map(printable_line).filter(|line| !line.trim().is_empty());
             for (index, line) in lines.enumerate() {
-                let line = continuations.mask(line.trim_end());
+                let line = continuations.mask_continuation(line.trim_end());
                 match records.last_mut().filter(|last| last.origin == entry.origin) {
                     // klog continues a probe's output on indented lines.
                     Some(last) if last.lines[0].ends_with(" output=<") && line.starts_with(' ') => {}

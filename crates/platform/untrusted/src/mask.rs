@@ -51,7 +51,7 @@ pub fn mask_lines(text: &str) -> String {
 /// usual.
 pub fn mask_continuations(text: &str) -> String {
     let mut continuations = MultilineMasker::default();
-    text.split('\n').map(|line| continuations.mask(line)).collect::<Vec<_>>().join("\n")
+    text.split('\n').map(|line| continuations.mask_continuation(line)).collect::<Vec<_>>().join("\n")
 }
 
 /// Masks what `finder` finds in `line` until that changes nothing. The result must be stable, because text often passes

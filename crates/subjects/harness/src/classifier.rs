@@ -254,7 +254,7 @@ impl<'a> Classifier<'a> {
         let has_thrown = !capture.has_worked_since_stderr() && error_text::has_uncaught_exception(adapter, tick.stderr);
         let hangs_after_crash = has_thrown && tick.ended == ProcessEnd::TimedOut;
 
-        // An `unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or
+        // An `is_unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or
         // a timeout, ignore it, because it is usually a start-up notice. After a crash, keep it as a possible
         // explanation.
         let has_crashed = hangs_after_crash || !matches!(tick.ended, ProcessEnd::Exited(0) | ProcessEnd::TimedOut);

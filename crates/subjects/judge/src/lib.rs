@@ -136,10 +136,10 @@ impl TickUnderReview<'_> {
 
         let cause = self.find_cause(symptom, next);
         let mut verdict = self.base_verdict(symptom, cause, &next.persona);
-        verdict.saves_cli = symptom == TickSymptom::Works
+        verdict.should_save_cli_copy = symptom == TickSymptom::Works
             && !self.tick.is_installing
             && next.cli.as_ref().is_some_and(|cli| !cli.is_on_trial());
-        verdict.saves_settings = symptom == TickSymptom::Works
+        verdict.should_save_settings_copy = symptom == TickSymptom::Works
             && (self.run.tools.all.any_worked() || !next.persona.has_worked)
             && !self.tick.settings.lacks_validation;
 
@@ -401,7 +401,7 @@ impl TickUnderReview<'_> {
         }
 
         verdict.login_fault = self.run.login_fault;
-        verdict.names_changes = settings.changes.is_some();
+        verdict.error_names_changed_files = settings.changes.is_some();
         verdict.error_line = match (error, &settings.changes) {
             (Some(error), Some(changes)) => {
                 let max_error_chars = LINE_CHARS.saturating_sub(changes.chars().count()).max(MIN_ERROR_CHARS);

@@ -138,11 +138,11 @@ impl Wrapper {
         let (verdict, history) = judge_tick(&self.history, &observed);
         self.history = JudgeHistory { cli: history.cli.or(self.history.cli.take()), ..history };
 
-        if verdict.saves_cli {
+        if verdict.should_save_cli_copy {
             self.saved = self.cli().installed.clone();
             self.cli().is_update = false;
         }
-        if verdict.saves_settings {
+        if verdict.should_save_settings_copy {
             self.settings = CliSettingsState::default();
         }
         verdict
@@ -345,16 +345,16 @@ fn only_a_working_call_saves_the_settings_once_calls_have_run() {
     for (event, saves) in [(CallWorks, true), (NoCall, false), (CommandFails, false), (OnlyReads, false)] {
         let mut wrapper = Wrapper::working();
         wrapper.step(OwnEdit);
-        assert_eq!(wrapper.tick(event).saves_settings, saves, "{event:?}");
+        assert_eq!(wrapper.tick(event).should_save_settings_copy, saves, "{event:?}");
     }
-    assert!(Wrapper::new().tick(NoCall).saves_settings);
+    assert!(Wrapper::new().tick(NoCall).should_save_settings_copy);
 }
 
 #[test]
 fn settings_that_the_cli_may_be_ignoring_do_not_become_the_copy() {
     let mut wrapper = Wrapper::working();
     wrapper.settings.lacks_validation = true;
-    assert!(!wrapper.tick(CallWorks).saves_settings);
+    assert!(!wrapper.tick(CallWorks).should_save_settings_copy);
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_late_scan_does_not_mean_that_the_cli_is_unchanged() {
             &history,
             &TickObservation { run: Some(run(event)), is_scan_late: true, ..TickObservation::default() },
         );
-        assert_eq!((verdict.asks_for_rollback, verdict.saves_cli), (asks_for_rollback, false), "{event:?}");
+        assert_eq!((verdict.asks_for_rollback, verdict.should_save_cli_copy), (asks_for_rollback, false), "{event:?}");
     }
 }
 
@@ -440,7 +440,7 @@ fn a_failure_during_an_installation_asks_for_no_repair_and_blocks_only_if_it_las
     assert_eq!(wrapper.play(&[Update, Crash, Crash, Http400, NotFound]), [Unconfirmed; 4]);
     assert_eq!(wrapper.tick(Crash).next_tick_in, Some(Duration::from_secs(7)));
     assert_eq!(wrapper.play(&[HourPasses, Crash, Update, Crash]), [Blocked; 2]);
-    assert!((0..4).all(|_| !wrapper.tick(CallWorks).saves_cli));
+    assert!((0..4).all(|_| !wrapper.tick(CallWorks).should_save_cli_copy));
 
     assert_eq!(wrapper.play(&[Update, Crash]), [Unconfirmed]);
     wrapper.is_installing = false;

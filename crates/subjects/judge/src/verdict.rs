@@ -30,11 +30,11 @@ pub struct TickVerdict {
     pub next_tick_in: Option<Duration>,
     pub reports_damaged_settings: bool,
     /// Whether `error_line` names changed files.
-    pub names_changes: bool,
+    pub error_names_changed_files: bool,
     /// Whether the installation with which the tick began becomes the good copy.
-    pub saves_cli: bool,
+    pub should_save_cli_copy: bool,
     /// Whether the settings with which the tick began become the good copy.
-    pub saves_settings: bool,
+    pub should_save_settings_copy: bool,
     /// Whether the good copy is to be tried in place of the persona's own changes.
     pub suspects_settings: bool,
 }
@@ -50,9 +50,9 @@ impl TickVerdict {
             login_fault: None,
             next_tick_in: None,
             reports_damaged_settings: false,
-            names_changes: false,
-            saves_cli: false,
-            saves_settings: false,
+            error_names_changed_files: false,
+            should_save_cli_copy: false,
+            should_save_settings_copy: false,
             suspects_settings: false,
         }
     }

@@ -103,7 +103,7 @@ impl Pager {
 
         let mut memory = self.alerter.memory();
         if is_reboot {
-            memory.forget_waits();
+            memory.restart_page_delays();
         }
         self.alerter = Alerter::resume(self.settings.clone(), now, self.open.iter().map(saved).collect(), memory);
     }

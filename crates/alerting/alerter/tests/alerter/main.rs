@@ -215,7 +215,7 @@ impl Bench {
 
     fn reboot(&mut self) -> &mut Self {
         let mut memory = self.alerter.memory();
-        memory.forget_waits();
+        memory.restart_page_delays();
         self.list([]).resume(&memory)
     }
 

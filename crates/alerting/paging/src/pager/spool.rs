@@ -66,7 +66,7 @@ impl Spool {
     pub(super) fn memory_to_resume(&self) -> AlerterMemory {
         let mut memory = self.memory.clone();
         if self.boot != current_boot_id() {
-            memory.forget_waits();
+            memory.restart_page_delays();
         }
         memory
     }

@@ -115,7 +115,7 @@ fn blocked_persona_advice(assessed: AssessedSituation<'_>, reason: Reason) -> St
     }
 
     let step = details.login_advice.map_or_else(|| block_reason_advice(assessed, reason), str::to_owned);
-    if details.notes.names_changes && matches!(reason, Reason::Auth | Reason::NetworkDown | Reason::Setup) {
+    if details.notes.error_names_changed_files && matches!(reason, Reason::Auth | Reason::NetworkDown | Reason::Setup) {
         return format!("First check the changes that the error names. If they are harmless: {step}");
     }
     step

@@ -109,7 +109,7 @@ fn read_saved_policy(paths: &Paths, input_fingerprint: &str) -> Option<CompiledP
 }
 
 /// Whether the saved policy matches the configuration files. If so, the fallback copy of the configuration
-/// (`last_valid_config`) is also up to date, because it is saved before the policy.
+/// (`last_valid_config_path`) is also up to date, because it is saved before the policy.
 pub fn is_saved(paths: &Paths) -> bool {
     read_saved_policy(paths, &fingerprint(paths)).is_some()
 }

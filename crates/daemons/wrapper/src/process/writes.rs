@@ -52,7 +52,7 @@ impl WriteSample {
         for pid in tree::tick_processes() {
             let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
             let links = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-            writes.files.extend(links.filter_map(|link| inspect_descriptor(link.path())));
+            writes.files.extend(links.filter_map(|link| file_open_for_writing(link.path())));
 
             if let Ok(io) = Io::from_file(process.join("io")) {
                 writes.bytes_to_storage = writes.bytes_to_storage.saturating_add(io.write_bytes);
@@ -64,7 +64,7 @@ impl WriteSample {
 }
 
 /// Describes the file behind the descriptor `link`, if it is a regular file that is open for writing.
-fn inspect_descriptor(link: PathBuf) -> Option<(FileId, OpenFile)> {
+fn file_open_for_writing(link: PathBuf) -> Option<(FileId, OpenFile)> {
     // The link's own mode shows how the file was opened: see proc_pid_fd(5).
     let is_open_for_writing = link.symlink_metadata().ok()?.mode() & 0o200 != 0;
     if !is_open_for_writing {

@@ -85,7 +85,8 @@ impl NotesFile {
     pub async fn write(&mut self, wrapper: &WrapperConfig, mut notes: WrapperNotes) {
         notes.obstacle = self.verdict.as_ref().and_then(|verdict| verdict.obstacle);
         notes.login_fault = self.verdict.as_ref().and_then(|verdict| verdict.login_fault);
-        notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);
+        notes.error_names_changed_files =
+            self.verdict.as_ref().is_some_and(|verdict| verdict.error_names_changed_files);
         notes.is_silent = self.is_silent;
         notes.full_disks.clone_from(&self.full_disks);
         notes.no_output = self.no_output;

@@ -20,20 +20,20 @@ struct TickCalls {
 
 impl TickCalls {
     /// Whether `call` is among the tick's failed calls.
-    fn has_failed_call(&self, call: &CallKey) -> bool {
+    fn has_failed_call(&self, call: &ToolCallKey) -> bool {
         self.failures.iter().any(|failure| failure.call == *call)
     }
 }
 
 /// A call's tool and its whole argument. They are only compared.
 #[derive(PartialEq)]
-struct CallKey {
+struct ToolCallKey {
     tool: String,
     argument: String,
 }
 
 struct CallFailure {
-    call: CallKey,
+    call: ToolCallKey,
     /// A command that fails in silence, such as `grep`, has often only found nothing.
     has_error: bool,
     /// Whether its output has one of the words that git and most other tools print when they give up.
@@ -45,7 +45,7 @@ impl RecentCalls {
     /// Remembers the calls of a good tick. `env` has the tick's own variables, whose secrets are masked.
     pub fn record(&mut self, capture: &OutputCapture, env: &[(String, OsString)]) {
         let failures = capture.lasting_failures().iter().map(|failed| CallFailure {
-            call: CallKey { tool: failed.tool.clone(), argument: failed.argument.clone() },
+            call: ToolCallKey { tool: failed.tool.clone(), argument: failed.argument.clone() },
             has_error: !failed.output.trim().is_empty(),
             is_fatal: FATAL_WORDS.iter().any(|word| failed.output.contains(word)),
             description: failed_call::describe(failed, env),

@@ -33,7 +33,7 @@ pub(super) struct LoginStamps {
 
 impl LoginWatch {
     /// Records the login with which a tick begins, unless it is known. `None` if the job is stopped first.
-    pub(crate) async fn ask_if_unknown(&mut self, job: &TickJob) -> Option<()> {
+    pub(crate) async fn record_login_if_unknown(&mut self, job: &TickJob) -> Option<()> {
         if self.login.is_none() {
             self.ask_cli(job).await?;
         }

@@ -83,7 +83,7 @@ impl NodeAbsences {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn is_no_node_missing(&self) -> bool {
         self.silent.is_empty() && self.unjoined.is_empty()
     }
 

@@ -93,7 +93,7 @@ pub(super) fn stuck_slot<'a>(
 
 /// The alert for the nodes that are silent or have never joined, if there are any.
 pub(super) fn stale_nodes(absences: &NodeAbsences, enrolled: usize) -> Option<FleetAlert> {
-    if absences.is_empty() {
+    if absences.is_no_node_missing() {
         return None;
     }
 

@@ -480,7 +480,8 @@ impl EtcdLoop {
 
         let stuck = alerts::stuck_slot(self.shared.slots.iter(), self.settings.page_after, clock::unix_ms());
         // A node that is no longer a monitor has no survey, and clears the alert for stale nodes.
-        let is_stale_cleared = if self.survey.is_some() { self.absences.is_empty() } else { self.skips_survey };
+        let is_stale_cleared =
+            if self.survey.is_some() { self.absences.is_no_node_missing() } else { self.skips_survey };
         let checks = [
             (PageCause::FleetUnreachable, true),
             (PageCause::FleetBreaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),

@@ -126,7 +126,7 @@ impl WrapperCheck {
             Some(pid) if state.is_running() => definition.is_wrapper_process(pid),
             _ => None,
         };
-        self.mark_given_process(state, definition, is_wrapper, now)
+        self.mark_not_found_unless_wrapper(state, definition, is_wrapper, now)
     }
 
     /// Marks `state` as [`Enablement::NotFound`] if the unit does not run this persona's wrapper, unless the operator
@@ -134,7 +134,7 @@ impl WrapperCheck {
     ///
     /// If `ExecStart=` names no wrapper, it may be a launcher script. The last process seen then decides, or else
     /// `Type=notify`.
-    fn mark_given_process(
+    fn mark_not_found_unless_wrapper(
         &mut self,
         state: UnitState,
         definition: &ServiceDefinition,
@@ -174,7 +174,8 @@ mod tests {
         };
         let definition = ServiceDefinition::from_exec_start(exec_start);
         let process = process.and_then(|name| definition.is_wrapper_name(name));
-        check.mark_given_process(state, &definition, process, Timestamp::ZERO).enablement == Enablement::NotFound
+        check.mark_not_found_unless_wrapper(state, &definition, process, Timestamp::ZERO).enablement
+            == Enablement::NotFound
     }
 
     #[test]
@@ -210,7 +211,7 @@ mod tests {
         let stopped = UnitState::never_started(Incarnation::default());
         for state in [stopped, UnitState { enablement: Enablement::Masked, activity: Activity::Active, ..stopped }] {
             assert_eq!(
-                WrapperCheck::new("otto").mark_given_process(
+                WrapperCheck::new("otto").mark_not_found_unless_wrapper(
                     state,
                     &ServiceDefinition::from_exec_start(LOOP),
                     None,

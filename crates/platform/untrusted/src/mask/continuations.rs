@@ -25,7 +25,7 @@ enum ExpectedNext {
 
 impl MultilineMasker {
     /// Masks the next line if it continues a secret. A log's prefix stays.
-    pub fn mask(&mut self, line: &str) -> String {
+    pub fn mask_continuation(&mut self, line: &str) -> String {
         replace_with_mask(line, Vec::from_iter(self.find_secret(line))).into_owned()
     }
 

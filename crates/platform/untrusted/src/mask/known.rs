@@ -88,7 +88,7 @@ impl KnownSecrets {
         let mut continuations = MultilineMasker::default();
         let mask_line = |line: &str| {
             let visible = printable_line(line);
-            let masked = self.mask(&continuations.mask(&visible));
+            let masked = self.mask(&continuations.mask_continuation(&visible));
             if masked == visible { line.to_owned() } else { masked }
         };
         text.split('\n').map(mask_line).collect::<Vec<_>>().join("\n")

@@ -67,9 +67,15 @@ fn every_verdict_keeps_the_rules() {
                     !matches!(event, Quota | LoggedOut) || !verdict.asks_for_rollback,
                 ),
                 ("only a crash restarts", wrapper.show(&verdict) != Broken || event == Crash),
-                ("a failure saves nothing", !has_failed || !(verdict.saves_cli || verdict.saves_settings)),
+                (
+                    "a failure saves nothing",
+                    !has_failed || !(verdict.should_save_cli_copy || verdict.should_save_settings_copy),
+                ),
                 ("a failure has an error line", has_failed == verdict.error_line.is_some()),
-                ("a failure names changes", verdict.names_changes == (has_failed && before.settings.changes.is_some())),
+                (
+                    "a failure names changes",
+                    verdict.error_names_changed_files == (has_failed && before.settings.changes.is_some()),
+                ),
                 (
                     "only one failure in a row is withheld, or a logout for 45 s",
                     !is_unconfirmed || withheld_since.is_none_or(may_be_logging_in),

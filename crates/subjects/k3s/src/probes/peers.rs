@@ -75,7 +75,7 @@ impl PeerRound {
         Self { own_cluster, others: others.iter().map(Endpoint::address).zip(answers).collect() }
     }
 
-    fn other_clusters(&self) -> impl Iterator<Item = (SocketAddr, &ClusterIdentity)> {
+    fn peer_identities(&self) -> impl Iterator<Item = (SocketAddr, &ClusterIdentity)> {
         self.others.iter().filter_map(|(address, answer)| Some((*address, answer.as_ref().ok()?)))
     }
 }
@@ -130,7 +130,7 @@ impl MembershipWatch {
 /// Decides whether this server has left its cluster, given that it has denied the agents' request. If another server
 /// denies the request too, the agents simply lack the permission, and there is no split.
 fn split_when_denied(round: &PeerRound, known: &KnownPeers) -> Option<ClusterSplit> {
-    if let Some((other, _)) = round.other_clusters().next() {
+    if let Some((other, _)) = round.peer_identities().next() {
         return Some(ClusterSplit::Denied(other));
     }
 
@@ -148,7 +148,7 @@ fn detect_split(own_cluster: &ClusterIdentity, round: &PeerRound, known: &mut Kn
     }
 
     let older = round
-        .other_clusters()
+        .peer_identities()
         .find(|(_, other)| other.uid != own_cluster.uid && other.founded_ms < own_cluster.founded_ms);
     if let Some((other, cluster)) = older {
         return Some(ClusterSplit::Younger {
@@ -158,7 +158,7 @@ fn detect_split(own_cluster: &ClusterIdentity, round: &PeerRound, known: &mut Kn
         });
     }
 
-    if round.other_clusters().any(|(_, other)| other.uid == own_cluster.uid) {
+    if round.peer_identities().any(|(_, other)| other.uid == own_cluster.uid) {
         known.shared_uid = Some(own_cluster.uid.clone());
         return None;
     }

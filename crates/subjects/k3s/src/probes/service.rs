@@ -182,7 +182,7 @@ impl ServiceMonitor {
         }
 
         let round = self.latest_round.as_ref()?;
-        let allow = |what: &str| {
+        let allow_advice_if = |what: &str| {
             let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
             format!("If {what}, {}.", current_platform().allow_addresses_advice(by_hand, "tcpAllow"))
         };
@@ -201,11 +201,11 @@ impl ServiceMonitor {
             }
             Some(ServiceDoubt::EndpointSilent(endpoint, addresses)) => (
                 format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.ip_allow_list()),
-                allow("that server works"),
+                allow_advice_if("that server works"),
             ),
             None => (
                 format!("it has never answered them at {}", round.cluster_answer.as_ref()?.0),
-                allow("Services work in pods"),
+                allow_advice_if("Services work in pods"),
             ),
         };
         let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();

@@ -266,7 +266,7 @@ impl<'a> Wrapper<'a> {
 
         let (verdict, history) =
             judge_tick(&history, &TickObservation { run: Some(run), is_installing, ..TickObservation::default() });
-        self.1.store_history(history.cli, verdict.saves_cli);
+        self.1.store_history(history.cli, verdict.should_save_cli_copy);
         self.1.idle().await;
         verdict.asks_for_rollback
     }

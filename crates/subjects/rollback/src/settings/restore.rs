@@ -116,8 +116,8 @@ fn restore_all(
         // Only a file that may be sound is ever put back. One that is certainly damaged would keep the persona down
         // after any other fault has ended.
         let may_be_sound = finding.fails_ticks && !finding.is_evident_without_tick();
-        let may_return = may_be_sound && !finding.lacks_restriction && !restore.was_approved;
-        let replaceable = may_return.then(|| tracked.seen.clone());
+        let may_undo_restore = may_be_sound && !finding.lacks_restriction && !restore.was_approved;
+        let replaceable = may_undo_restore.then(|| tracked.seen.clone());
         let damage = finding.damage;
         restore.files.push(RestoredFile { path: path.clone(), rejected, damage, replaceable, was_undone: false });
         state.restore = Some(restore.clone());

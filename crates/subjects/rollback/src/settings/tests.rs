@@ -126,7 +126,9 @@ async fn end_tick(mut keeper: SettingsKeeper, result: SettingsEvidence) -> Optio
     let reading = if is_good { reading::GOOD } else { reading::broken(Reason::TickFailed) };
     let attempt =
         keeper.restore_attempt().map(|attempt| RepairAttempt { helped: attempt.helped || is_good, ..attempt });
-    keeper.apply_verdict(attempt, &TickVerdict { saves_settings: is_good, ..TickVerdict::new(reading) }).await;
+    keeper
+        .apply_verdict(attempt, &TickVerdict { should_save_settings_copy: is_good, ..TickVerdict::new(reading) })
+        .await;
     damage
 }
 

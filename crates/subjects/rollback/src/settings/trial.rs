@@ -288,7 +288,7 @@ impl SettingsTracker {
             let path = &watched.file.path;
             let needs_first_copy =
                 verdict.classification.fault.is_none() && !StoredVersion::Good.path(&self.store_dir, path).exists();
-            if !verdict.saves_settings && !needs_first_copy {
+            if !verdict.should_save_settings_copy && !needs_first_copy {
                 continue;
             }
             let Some(tracked) = state.files.get_mut(path) else { continue };
@@ -301,7 +301,7 @@ impl SettingsTracker {
             }
         }
 
-        if verdict.saves_settings {
+        if verdict.should_save_settings_copy {
             state.others = Some(tick.before.other_file_stamps.clone());
         }
         if verdict.suspects_settings {

@@ -236,7 +236,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The transition for a subject that has recovered from its last repair, and now has a different fault. It ends the
     /// judgement of that repair, or gives k3s its used steps back.
-    pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<EpisodeMove> {
+    pub(super) fn transition_for_new_fault(&self, subject: &Subject) -> Option<EpisodeMove> {
         let repairs = &subject.proposer.incidents.repairs;
         let RepairAftermath::Recovered { has_credit } = repairs.aftermath else { return None };
 

@@ -117,7 +117,7 @@ impl<C: StatementCodec> Warden<C> {
         if !self.kernel.journal().is_usable() {
             return None;
         }
-        if let Some(next) = self.new_incident_move(subject) {
+        if let Some(next) = self.transition_for_new_fault(subject) {
             return Some(next);
         }
 

@@ -127,6 +127,7 @@ impl RunHistory {
         self.note.as_ref()
     }
 
+    /// Why a timer's job, which counts as working, does not start or does not end.
     pub const fn job_trouble(&self) -> Option<&JobTrouble> {
         self.job_trouble.as_ref()
     }

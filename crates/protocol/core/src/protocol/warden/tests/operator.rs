@@ -328,7 +328,7 @@ fn an_approval_allows_only_one_repair() {
     }
     assert_eq!(bench.state("otto"), StateName::Suspect);
 
-    // Pretend that a quorum has confirmed the effect of the first repair, by clearing `unjudged`. With one agent lying,
+    // Pretend that a quorum has confirmed the effect of the first repair, by clearing `unjudged_step`. With one agent lying,
     // too few agents are left for a real quorum. The next fault must then need a new approval.
     bench.warden.proposer_state_mut(&subject("otto")).unjudged_step = None;
     broken(&mut bench);
