@@ -1,7 +1,9 @@
 //! Queries the running daemons, with timeouts, and explains failures to the operator.
 
 pub use crate::compat::cli::{Inspect, Operator, inspect, order}; // released path
-pub use zeta_bft_cli::output::{json_line, print, print_if_open, replace_controls, say};
+pub use zeta_bft_cli::output::{json_line, print, say};
+pub(super) use zeta_bft_cli::output::{print_if_open, replace_controls};
+pub use zeta_bft_cli::output::{print_if_open as print_to_reader, replace_controls as plain}; // released names
 
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
