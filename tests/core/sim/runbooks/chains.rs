@@ -118,7 +118,7 @@ fn a_unit_that_stays_activating_pages_after_five_minutes_and_earns_the_runbook_n
     node.expect(&[Break, Run(3)], &["run r0"]);
     node.set_unit(UnitState { activity: Activity::Activating, began_at: Some(node.now), ..node.tunnel() });
     assert!(node.expect(&[Run(290)], &[]).pages.is_empty());
-    assert!(node.expect(&[Run(10)], &[]).page("environment").contains("next: Runbook"));
+    assert!(node.expect(&[Run(10)], &[]).page("environment").contains("next_action: Runbook"));
 
     node.expect(&[Heal, Restart, Run(310)], &[]);
     assert!(node.history.facts.contains("left") && !node.history.facts.contains("kept"));

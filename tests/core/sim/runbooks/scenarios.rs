@@ -168,7 +168,7 @@ fn a_runbook_on_a_running_k3s_needs_a_fleet_slot_and_keeps_it_for_the_undo() {
     setup.policy.subjects.get_mut(&subject("tunnel")).unwrap().kind = SubjectKind::K3s;
     let mut node = Node::new(setup);
     let gate = node.expect(&[Break, Run(40)], &[]).gate(None);
-    assert!(gate.wants_slot && node.page("fleet_wait").contains("next: Slot"));
+    assert!(gate.wants_slot && node.page("fleet_wait").contains("next_action: Slot"));
     node.gate(Some(SlotGrant { episode: gate.episode, until: node.now + GRANT_LIFE }));
     assert!(node.expect(&[Run(2), KillWarden], &["run r0"]).gate(None).is_repairing);
     let gate = node.expect(&[Run(20)], &["undo r0"]).gate(None);
