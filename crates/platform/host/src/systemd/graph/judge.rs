@@ -224,7 +224,7 @@ impl UnitGraph {
 
         let is_on_schedule = context.is_job && !failed_before && !properties.has_failed(name);
         let is_busy = matches!(state.activity, Activity::Activating | Activity::Deactivating);
-        let is_retry_queued = state.job_pending && failed_before;
+        let is_retry_queued = state.job_pending && failed_before && !is_skipped_job;
         if (is_idle && !is_retry_queued) || (is_busy && is_on_schedule) {
             state.activity = Activity::Active;
             state.active_since = Some(properties.state_changed_at(clocks));
