@@ -11,7 +11,7 @@ use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, ResolveFlags};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::clock;
@@ -117,7 +117,7 @@ impl AsideTarget {
 
     /// Moves or copies the file to its `.aside-` name. Returns `OLD -> NEW`.
     pub fn put(&self, move_or_copy: MoveOrCopy) -> Result<String, RungError> {
-        let name = aside_name(&self.name);
+        let name = unused_aside_name(&self.directory, &self.name, clock::unix_ms());
         move_or_copy(self.directory.as_fd(), &self.name, &name).map_err(|source| self.aside_error(source))?;
         Ok(format!("{} -> {}", self.real.display(), self.real.with_file_name(name).display()))
     }
@@ -133,11 +133,16 @@ impl AsideTarget {
     }
 }
 
-/// Appends `.aside-` and the current time.
-fn aside_name(name: &OsStr) -> OsString {
-    let mut name = name.to_owned();
-    name.push(format!(".aside-{}", clock::unix_ms()));
-    name
+/// Appends `.aside-` and the time to `name`. If `directory` already has that name, the next free millisecond is used.
+fn unused_aside_name(directory: impl AsFd, name: &OsStr, mut unix_ms: u64) -> OsString {
+    loop {
+        let mut aside_name = name.to_owned();
+        aside_name.push(format!(".aside-{unix_ms}"));
+        if fs::statat(&directory, &aside_name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
+            return aside_name;
+        }
+        unix_ms += 1;
+    }
 }
 
 /// Runs a `move-aside` or `copy-aside` step. `path` is resolved first, and the result must pass the same checks as a
@@ -207,6 +212,17 @@ mod tests {
         fn nothing_is_touched(&self) {
             assert_eq!(Self::names(&self.elsewhere), ["file"]);
             assert_eq!(std::fs::read(self.elsewhere.join("file")).unwrap(), b"not ours");
+        }
+    }
+
+    #[test]
+    fn a_name_from_the_same_millisecond_is_not_used_again() {
+        let files = Files::new();
+        let directory = File::open(&files.state).unwrap();
+
+        for expected in ["key.aside-7", "key.aside-8", "key.aside-9"] {
+            assert_eq!(unused_aside_name(&directory, "key".as_ref(), 7), expected);
+            std::fs::write(files.state.join(expected), "").unwrap();
         }
     }
 

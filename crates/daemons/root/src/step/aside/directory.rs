@@ -4,7 +4,7 @@
 //! Every file is opened relative to an open directory and no link is followed, so a user who swaps a file during the
 //! step cannot redirect root elsewhere.
 
-use super::{AsideTarget, CREATE_FLAGS, READ_FLAGS, RungError, aside_name, explain_open_error};
+use super::{AsideTarget, CREATE_FLAGS, READ_FLAGS, RungError, explain_open_error, unused_aside_name};
 use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -12,6 +12,7 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use zeta_bft_host::clock;
 use zeta_bft_host::files::{is_empty_or_zeroed, is_key_or_certificate};
 
 /// Limit on the entries in one directory, and on the files in one copy.
@@ -59,7 +60,7 @@ fn move_empty_credentials_in(
         if recurse && kind.is_dir() {
             move_empty_credentials_in(&open_directory(directory, &name)?, &path, false, moved)?;
         } else if kind.is_file() && is_key_or_certificate(Path::new(&name)) && (stat.st_size == 0 || is_zeroed()) {
-            let to = aside_name(&name);
+            let to = unused_aside_name(directory, &name, clock::unix_ms());
             fs::renameat(directory, &name, directory, &to)?;
             moved.push(format!("{} -> {}", path.display(), path.with_file_name(to).display()));
         }
@@ -117,7 +118,7 @@ fn copy_if_space_allows(
 ) -> Result<String, RungError> {
     let (source, totals) = open_if_copy_fits(target, read_free_bytes)?;
 
-    let name = aside_name(&target.name);
+    let name = unused_aside_name(&target.directory, &target.name, clock::unix_ms());
     let mut unfinished = name.clone();
     unfinished.push(".unfinished");
     let copied = copy_tree(&source, &target.directory, &unfinished, MAX_DEPTH)
