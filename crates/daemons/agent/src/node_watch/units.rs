@@ -140,7 +140,7 @@ impl UnitHistory {
     }
 
     /// Records that a run has ended, or that systemd has started another: begins the unit's trouble or extends it. Runs
-    /// that exit cleanly do not add up, so the trouble is then dated anew.
+    /// that exit cleanly do not add up, so the trouble then gets a new start time.
     fn record_end_or_restart(&mut self, now: Timestamp, phase: UnwatchedUnitPhase, details: &UnwatchedUnitDetails) {
         let changed_at = details.changed_at;
         let new_trouble = || UnitTrouble {
