@@ -118,7 +118,7 @@ impl StabilityRecord {
         self.state.experience.clone()
     }
 
-    /// Makes a sample's fingerprint the current one. If k3s has restarted or changed, its healthy time starts anew.
+    /// Makes a sample's fingerprint the current one. If k3s has restarted or changed, its healthy time restarts.
     pub(crate) fn note_fingerprint(&mut self, sampled: &Fingerprint) {
         self.check_for_unclean_boot();
 
