@@ -47,11 +47,14 @@ const MINOR_LEVELS: [&str; 9] =
     ["[warn", "[note]", "[notice]", "[info]", "[debug]", "level=warn", "level=info", "warning:", " info "];
 
 /// The patterns that are removed first from a quote that is too long, each with its replacement: the date, time and pid
-/// with which a log line begins, and then the directories of long paths.
-static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
+/// with which a log line begins, then the directories of long paths, and then the options of a command line.
+static DISPENSABLE: LazyLock<[(Regex, &str); 3]> = LazyLock::new(|| {
     let stamp = r"^[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[ T] ?[-+0-9:.,Z]+ (([-+0-9A-Z]+ )?\[[0-9]+\] |[0-9]+ )?";
     let directories = r#"([ "'=])(/[^/ "']+){2,}/"#;
-    [(stamp, ""), (directories, "$1…/")].map(|(pattern, by)| (Regex::new(pattern).expect("a valid pattern"), by))
+    let three_or_more_options = r"( --?[A-Za-z][^ ]*( [^- ][^ ]*)?){3,}";
+
+    [(stamp, ""), (directories, "$1…/"), (three_or_more_options, " …")]
+        .map(|(pattern, by)| (Regex::new(pattern).expect("a valid pattern"), by))
 });
 
 /// The lines that are quoted even if they do not look like errors.

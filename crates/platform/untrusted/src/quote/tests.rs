@@ -1,12 +1,13 @@
-//! The outputs are constructed after those of Debian 12's programs.
+//! Unless a comment says otherwise, the outputs are constructed after those of Debian 12's programs.
 
 use super::*;
 use crate::MAX_LINE;
 use proptest::prelude::*;
 
-const PG_CTL: &str = "Error: /usr/lib/postgresql/15/bin/pg_ctl start -D /var/lib/postgresql/15/main -l \
-    /var/log/postgresql/postgresql-15-main.log -s -o  -c config_file=\"/etc/postgresql/15/main/postgresql.conf\" exited \
-    with status 1: \n";
+/// Recorded from PostgreSQL 15.18 on Debian 12.
+const PG_CTL: &str = "Error: /usr/lib/postgresql/15/bin/pg_ctl /usr/lib/postgresql/15/bin/pg_ctl start \
+    -D /var/lib/postgresql/15/main -l /var/log/postgresql/postgresql-15-main.log -s -o  \
+    -c config_file=\"/etc/postgresql/15/main/postgresql.conf\"  exited with status 1:\n";
 
 fn quote(output: &str, always: AlwaysQuote) -> String {
     error_excerpt(output, always, MAX_LINE).unwrap_or_default()
@@ -41,12 +42,24 @@ fn a_refused_configuration_is_quoted_with_the_line_that_names_the_option() {
     ] {
         assert_eq!(quote(log, AlwaysQuote::LastLine), expected);
     }
+}
 
+#[test]
+fn a_launchers_command_line_loses_its_options_before_an_error_is_cut() {
     let typo = postgres(&[
-        "LOG:  unrecognized configuration parameter \"prot\" in file \"/etc/postgresql/15/main/postgresql.conf\" line 64",
+        "LOG:  unrecognized configuration parameter \"shared_bufers\" in file \"/etc/postgresql/15/main/postgresql.conf\" line 816",
         "FATAL:  configuration file \"/etc/postgresql/15/main/postgresql.conf\" contains errors",
     ]);
-    assert!(typo.contains("parameter \"prot\"") && typo.contains("line 64 / FATAL: "), "{typo}");
+    assert_eq!(
+        typo,
+        "Error: …/pg_ctl …/pg_ctl start … exited with status 1: / \
+         LOG: unrecognized configuration parameter \"shared_bufers\" in file \"…/postgresql.conf\" line 816 / \
+         FATAL: configuration file \"…/postgresql.conf\" contains errors / \
+         pg_ctl: could not start server / Examine the log output."
+    );
+
+    let short = "error: `tar -c -z -f x.tgz` failed";
+    assert_eq!(quote(short, AlwaysQuote::LastLine), short);
 }
 
 #[test]
