@@ -164,9 +164,7 @@ fn block_reason_advice(assessed: AssessedSituation<'_>, reason: Reason) -> Strin
     match reason {
         Reason::Auth => {
             let how = details.login_command.as_ref().map_or(as_user, |command| format!(" with `{command}`"));
-            format!(
-                "Log in to the CLI{how}, if the error is its own. Or replace its API key{key_location}, then {restart}."
-            )
+            format!("If the error is the CLI's own, log in{how}. Or replace its API key{key_location}, then {restart}.")
         }
         Reason::TickTimeout => format!(
             "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
