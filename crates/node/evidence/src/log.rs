@@ -113,12 +113,18 @@ impl ParsedLog {
         Self { records, fault_start }
     }
 
-    /// The distinct errors of the last run, if that run ended during the fault and not before `after_ms`. Fatal errors
-    /// come first, then the newest. If the run logged no error, returns its last line. The lines are not masked.
+    /// The distinct errors of the last run, if that run crashed during the fault and not before `after_ms`. Fatal
+    /// errors come first, then the newest. If the run logged no error, returns its last line. The lines are not masked.
     pub(crate) fn exit_errors(&self, after_ms: Option<u64>) -> Vec<&str> {
         let is_exit = |record: &LogRecord| record.origin == EntryOrigin::Exit;
         let last_exit = self.records.iter().rfind(|record| is_exit(record));
         if last_exit.is_none_or(|exit| exit.unix_ms < after_ms) {
+            return Vec::new();
+        }
+
+        // The first result after the exit is that run's own. A second one belongs to a later run that exited cleanly.
+        let since_exit = self.records.iter().rev().take_while(|record| !is_exit(record));
+        if since_exit.filter(|record| record.origin == EntryOrigin::RunResult).count() > 1 {
             return Vec::new();
         }
 

@@ -18,12 +18,19 @@ static SYSLOG_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
+/// The `MESSAGE_ID` of systemd's "Deactivated successfully".
+pub(super) const UNIT_SUCCEEDED: &str = "7ad2d189f7e94e70a38c781354912448";
+/// The `MESSAGE_ID` of systemd's "Failed with result".
+pub(super) const UNIT_FAILED: &str = "d9b373ed55a64feb8242e02dbe79a49c";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryOrigin {
     Program,
     Systemd,
-    /// systemd's report that the program exited.
+    /// systemd's report that the program exited. There is none for a clean exit.
     Exit,
+    /// systemd's report of the unit's result, which ends every run.
+    RunResult,
 }
 
 pub(crate) struct LogEntry {
@@ -40,8 +47,10 @@ impl LogEntry {
         let fields: Value = serde_json::from_str(line).ok()?;
         let message = fatal::decode_text_field(&fields["MESSAGE"])?.into_owned();
 
+        let is_run_result = fields["MESSAGE_ID"].as_str().is_some_and(|id| [UNIT_SUCCEEDED, UNIT_FAILED].contains(&id));
         let origin = match (fields["_PID"].as_str(), fields.get("EXIT_STATUS")) {
             (Some("1"), Some(_)) => EntryOrigin::Exit,
+            (Some("1"), None) if is_run_result => EntryOrigin::RunResult,
             (Some("1"), None) => EntryOrigin::Systemd,
             _ => EntryOrigin::Program,
         };

@@ -10,6 +10,7 @@ const START_ENTRIES: usize = 1500;
 const KERNEL_ENTRIES: usize = 400;
 /// `SD_MESSAGE_SPAWN_FAILED`, which systemd logs from the forked process, as the unit's user.
 const SPAWN_FAILED: &str = "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7";
+const FIELDS: &str = "--output-fields=MESSAGE,MESSAGE_ID,_PID,EXIT_STATUS";
 
 /// The end of a subject's log and, if that does not reach back so far, the entries that follow `from_ms`.
 pub(crate) async fn read_fault_entries(subject: &SubjectPolicy, from_ms: Option<u64>) -> Result<Vec<LogEntry>, String> {
@@ -57,7 +58,7 @@ async fn query_newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<Lo
 
 /// Runs `journalctl` with `arguments`, and parses the first `count` entries that it prints.
 async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<LogEntry>, String> {
-    arguments.extend(["--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
+    arguments.extend(["--all", "--output=json", FIELDS].map(str::to_owned));
     let lines = journalctl::query(&arguments, limit::tool_limits(count))
         .await
         .map_err(|error| format!("journalctl {error}"))?;

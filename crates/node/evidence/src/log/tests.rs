@@ -85,6 +85,28 @@ fn the_main_error_is_the_same_at_every_moment_of_a_crash_loop() {
     }
 }
 
+#[test]
+fn an_earlier_crash_is_not_the_main_error_of_a_run_that_exited_cleanly() {
+    let result = |id: &str| json!({ "MESSAGE": "The result", "_PID": "1", "MESSAGE_ID": id }).to_string();
+    let main_errors = |entries: &[String]| {
+        let log = ParsedLog::new(&input::parse_entries(entries.join("\n").as_bytes()), None);
+        log.exit_errors(None).join("; ")
+    };
+
+    let crash = [
+        json!({ "MESSAGE": "Error: address already in use" }).to_string(),
+        json!({ "MESSAGE": "Main process exited", "_PID": "1", "EXIT_STATUS": "1" }).to_string(),
+        result(input::UNIT_FAILED),
+    ];
+    assert_eq!(main_errors(&crash), "Error: address already in use");
+
+    // A unit with `Type=notify` fails if its program exits with 0 before it is ready.
+    for id in [input::UNIT_SUCCEEDED, input::UNIT_FAILED] {
+        let clean_exit = [json!({ "MESSAGE": "Shutdown request received: bad key" }).to_string(), result(id)];
+        assert_eq!(main_errors(&[&crash[..], &clean_exit].concat()), "");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
