@@ -39,7 +39,7 @@ pub(super) const NODE: &[&str] =
     &["kubelet-cannot-start", "kubelet-fails", "kubelet-gone", "kubelet-refuses", "cni-not-ready", "node-not-ready"];
 
 /// The fault looks like the network's, but a release has caused it too (k3s issue 12639).
-pub(super) const NETWORK: &[&str] = &["no-network", "node-address-outdated"];
+pub(super) const NETWORK: &[&str] = &["no-network", "node-address-outdated", "worker-address-outdated"];
 
 /// k3s may have been given a wrong address, name, path or secret.
 pub(super) const WRONG_SETTING: &[&str] = &[

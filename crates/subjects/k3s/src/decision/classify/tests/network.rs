@@ -49,6 +49,22 @@ fn a_server_that_lacks_its_node_ip_is_not_taken_for_one_that_has_moved() {
 }
 
 #[test]
+fn a_worker_with_a_new_address_is_left_to_systemd_unless_node_ip_names_the_old_one() {
+    for (lacks_named_address, rule, pages) in [(false, "worker-address-outdated", false), (true, "no-network", true)] {
+        let mut driver = Driver::new(SampleClassifier::new(&K3sConfig::new(crate::NodeRole::Agent)));
+        let findings = [1, 2, 3, 4, 5].map(|number| {
+            let fatal = words(number, "level=fatal msg=\"failed to find interface with specified node ip\"");
+            let sample = Sample { age: None, run: Some(run(number)), fatal, lacks_named_address, ..silent() };
+            driver.sample(&sample, &UnitState { incarnation: run(number), ..unit(UnitWord::AutoRestart) })
+        });
+
+        for finding in &findings[1..] {
+            assert_eq!((finding.row.as_str(), finding.page, finding.act), (rule, pages, RuleAction::None));
+        }
+    }
+}
+
+#[test]
 fn an_agent_in_another_network_namespace_does_not_report_a_lost_link() {
     let refused = Sample { ping: Probe::Refused, livez: Probe::Refused, readyz: Probe::Refused, ..lost(120, None) };
     let finding = found(&Sample { kubelet: Probe::Refused, kube_proxy: Probe::Refused, ..refused });

@@ -347,6 +347,7 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "pod-bridge-lost",
         "node-address-changed",
         "node-address-lost",
+        "worker-address-outdated",
         "pause-image-missing",
         "services-unreachable",
         "services-unreachable-without-kube-proxy",
