@@ -12,6 +12,10 @@ use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::Mode;
 use crate::protocol::types::Timestamp;
+use std::time::Duration;
+
+/// For this long after a trial restart was due, systemd's further starts count as part of it.
+const FURTHER_STARTS: Duration = Duration::from_secs(180);
 
 /// A repair of k3s that comes later, or the reason why its trial restart does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,9 +73,10 @@ impl<C: StatementCodec> Warden<C> {
             NextAction::NoRepair(RepairObstacle::NoStep(_)) => subject.state.is_committed(),
             // The restart's first start has exited, as it does after a change of address, and systemd tries again.
             NextAction::Nothing => {
+                let was_just_due = |at: Timestamp| (at..at + FURTHER_STARTS).contains(&self.now());
                 subject.proposer.incidents.repairs.has_run_step
                     && subject.proposer.tracked.health == SubjectHealth::Down
-                    && matches!(restart, Some(TrialRestart::At { at_ns, .. }) if at_ns <= self.now().as_nanos())
+                    && matches!(restart, Some(TrialRestart::At { at_ns, .. }) if was_just_due(Timestamp::from_nanos(at_ns)))
             }
             _ => false,
         };

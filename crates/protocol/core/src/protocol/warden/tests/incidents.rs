@@ -382,6 +382,7 @@ fn a_known_fix_whose_first_start_exits_pages_only_when_it_is_overdue() {
 
     bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), 4 * MIN);
     assert_eq!(bench.pages, ["wants_human"]);
+    assert_eq!(bench.paged().planned_repair, None, "the restart is long over");
 }
 
 #[test]
