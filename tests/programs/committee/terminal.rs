@@ -186,7 +186,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         (&blocked["subject"], &blocked["error"]),
         (&"lior".into(), &"Invalid API key. Please run /login".into())
     );
-    assert!(blocked["next_step"].as_str().unwrap().starts_with("Log in"), "{blocked}");
+    assert!(blocked["next_step"].as_str().unwrap().contains(", log in."), "{blocked}");
     assert!((before..=zeta_bft::clock::unix().as_secs()).contains(&unix_seconds(&blocked["since"])), "{blocked}");
     let of_otto = String::from_utf8(node.run(&["status", "Otto"]).stdout).unwrap();
     assert!(of_otto.contains("not shown") && !of_otto.contains("lior: blocked"), "{of_otto}");
