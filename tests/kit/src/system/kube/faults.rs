@@ -86,6 +86,7 @@ impl Kube {
     }
 
     /// Leaves k3s only the time that a busy loop on its one CPU does not want. Other processes are not starved.
+    /// Clients keep k3s busy, because on a fast host that time is enough to answer the probes.
     #[track_caller]
     pub fn starve(&self) {
         let lines = "pid=$(systemctl show -P MainPID k3s.service)
@@ -95,13 +96,20 @@ impl Kube {
              chrt --all-tasks --idle --pid 0 $pid
              test ! -e /proc/$pid/autogroup || until echo 19 >/proc/$pid/autogroup; do sleep 0.1; done";
         self.sh(lines).expect_ok();
+
+        let clients = format!(
+            "systemd-run -u clients -p RuntimeMaxSec=120 -p StandardOutput=null curl --silent --insecure --http1.1 \
+             --cert {TLS}/client-admin.crt --key {TLS}/client-admin.key --parallel --parallel-immediate \
+             --parallel-max 16 'https://127.0.0.1:6443/metrics?request=[1-1000]'"
+        );
+        self.sh(&clients).expect_ok();
     }
 
     /// Ends [`Kube::starve`].
     #[track_caller]
     pub fn feed(&self) {
         let lines = "pid=$(systemctl show -P MainPID k3s.service)
-             systemctl stop spinner
+             systemctl stop spinner clients
              chrt --all-tasks --other --pid 0 $pid
              test ! -e /proc/$pid/autogroup || until echo 0 >/proc/$pid/autogroup; do sleep 0.1; done";
         self.sh(lines).expect_ok();
