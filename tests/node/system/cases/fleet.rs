@@ -6,8 +6,9 @@
 
 use serde_json::Value;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 use testkit::system::kube::{self, CREDENTIAL};
-use testkit::system::lab::{Unavailable, run};
+use testkit::system::lab::{Unavailable, await_lasting, run};
 use testkit::system::node::{Config, Node, PATIENCE, WATCH};
 use testkit::system::stage::Stage;
 use zeta_bft::protocol::statement::ReceiptKind;
@@ -95,11 +96,12 @@ impl Servers {
             node.ask(&["zeta-bft", "fleet", "join", "/root/bundle"]);
         }
         first.await_until("etcd is up", || first.exec(&["zeta-bft", "fleet", "authorize", "/root/fleet"]).ok());
-        self.await_healthy_fleet();
+        self.await_healthy_fleet(PATIENCE);
     }
 
-    fn await_healthy_fleet(&self) {
-        self.0[0].await_until("the fleet is healthy", || self.0[0].exec(&["zeta-bft", "fleet"]).ok());
+    fn await_healthy_fleet(&self, limit: Duration) {
+        let is_healthy = || self.0[0].exec(&["zeta-bft", "fleet"]).ok();
+        assert!(await_lasting(limit, is_healthy), "not within {limit:?}: the fleet is healthy");
     }
 
     fn view(&self, n: usize) -> Value {
@@ -159,6 +161,7 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
 
     servers.freeze_every_k3s();
     nodes.iter().for_each(|node| node.await_until("k3s is restarted", || !node.k3s_repairs().is_empty()));
+    let first_restarts_ended = Instant::now();
     let alone = servers.restarts_since(Timestamp::ZERO);
     assert!(overlap(&alone), "without [fleet]: {alone:?}");
     nodes.iter().for_each(Node::await_healthy);
@@ -171,6 +174,7 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     servers.connect(cut_off, false);
     servers.await_page(connected, "fleet_stale");
     servers.freeze_every_k3s();
+    let time_between_faults = first_restarts_ended.elapsed();
     servers.await_page(cut_off, "fleet_unreachable");
     servers.await_page(connected, "fleet_breaker");
     servers.connect(cut_off, true);
@@ -200,7 +204,8 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     nodes[other].await_until("the slot is shown", || servers.view(other)["slots"][0]["node"] == NAMES[second]);
     servers.connect(second, true);
     servers.await_intent(before);
-    servers.await_healthy_fleet();
+    // A node is degraded until its page resolves. By then k3s must have worked twice as long as between its faults.
+    servers.await_healthy_fleet(PATIENCE + 2 * time_between_faults);
     let in_fleet = servers.restarts_since(joined);
     assert!(in_fleet.len() >= 3 && !overlap(&in_fleet), "with [fleet]: {in_fleet:?}");
 
