@@ -6,11 +6,12 @@
 
 use serde_json::Value;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use testkit::system::kube::{self, CREDENTIAL};
 use testkit::system::lab::{Unavailable, await_lasting, run};
 use testkit::system::node::{Config, Node, PATIENCE, WATCH};
 use testkit::system::stage::Stage;
+use zeta_bft::clock;
 use zeta_bft::protocol::statement::ReceiptKind;
 use zeta_bft::protocol::types::Timestamp;
 
@@ -161,7 +162,7 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
 
     servers.freeze_every_k3s();
     nodes.iter().for_each(|node| node.await_until("k3s is restarted", || !node.k3s_repairs().is_empty()));
-    let first_restarts_ended = Instant::now();
+    let first_restarts_ended = clock::now();
     let alone = servers.restarts_since(Timestamp::ZERO);
     assert!(overlap(&alone), "without [fleet]: {alone:?}");
     nodes.iter().for_each(Node::await_healthy);
@@ -174,7 +175,7 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     servers.connect(cut_off, false);
     servers.await_page(connected, "fleet_stale");
     servers.freeze_every_k3s();
-    let time_between_faults = first_restarts_ended.elapsed();
+    let time_between_faults = clock::now().saturating_since(first_restarts_ended);
     servers.await_page(cut_off, "fleet_unreachable");
     servers.await_page(connected, "fleet_breaker");
     servers.connect(cut_off, true);
