@@ -71,7 +71,7 @@ fn blocker_advice(blocker: RestartBlocker, context: SubjectContext<'_>, facts: &
         RestartBlocker::Budget(_) => {
             format!("To allow the restart, run {}.", advice::release_limit_command(name, facts.is_at_shared_limit))
         }
-        RestartBlocker::Ladder => {
+        RestartBlocker::Ladder | RestartBlocker::ObserveMode => {
             format!("To restart it yourself, {}.", advice::systemctl_phrase("restart", name, context.setup))
         }
         RestartBlocker::AgentsObject(RestartObjection::Edited) => {

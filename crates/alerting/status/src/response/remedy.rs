@@ -26,6 +26,9 @@ pub(super) fn remedy_text(assessed: AssessedSituation<'_>) -> Option<String> {
     let systemctl = |verb| systemctl_phrase(verb, name, setup);
     let has_k3s_advice =
         subject.kind == KindName::K3s && assessed.relevant_finding().is_some_and(|finding| finding.advice.is_some());
+    // Where the rules of k3s ask for a person, only the repair's prospect knows whether a restart may help.
+    let is_restart_left_to_prospect = subject.kind == KindName::K3s
+        && (assessment.asks_for_person() || assessed.situation.prospect.instruction.is_some());
 
     // If a missing CLI has a saved copy, it differs from that copy, and so is listed as changed.
     let has_saved_cli =
@@ -86,7 +89,7 @@ pub(super) fn remedy_text(assessed: AssessedSituation<'_>) -> Option<String> {
             manual::page_path("personas.md"),
             current_platform().persona_table_name(name)
         ),
-        (Health::Failing, _) if view.mode == Mode::Observe => {
+        (Health::Failing, _) if view.mode == Mode::Observe && !is_restart_left_to_prospect => {
             format!("See {log}, then {}.", systemctl("restart"))
         }
         (Health::Failing, _) if subject.state == StateName::Operator => {

@@ -22,7 +22,9 @@ use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth};
+use zeta_bft_core::protocol::warden::facts::{
+    NextAction, PlannedRepair, RepairObstacle, RestartBlocker, SubjectHealth,
+};
 
 fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
     let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
@@ -116,6 +118,16 @@ fn k3s_is_not_called_unchecked_while_its_known_fix_is_planned() {
     let problem = example.listed();
     assert_eq!(problem.text, "k3s: a check fails, and its repair is planned");
     assert_eq!(problem.repair.as_deref(), Some("a restart is due in 40 s"));
+}
+
+#[test]
+fn observe_mode_advises_a_restart_of_k3s_only_if_one_may_help() {
+    let restarts_advised = |plan| {
+        let (_, page) = cases::observed_k3s(plan).page();
+        format!("{page:?}").matches("systemctl restart k3s").count()
+    };
+    assert_eq!(restarts_advised(None), 0);
+    assert_eq!(restarts_advised(Some(PlannedRepair::Blocked(RestartBlocker::ObserveMode))), 1);
 }
 
 #[test]

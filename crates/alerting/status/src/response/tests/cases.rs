@@ -108,6 +108,15 @@ fn lost_services(plan: PlannedRepair) -> Example {
         .with(|it| it.facts.planned_repair = Some(plan))
 }
 
+/// A fault of k3s in observe mode. Without a `plan`, act mode would not restart it either.
+pub(super) fn observed_k3s(plan: Option<PlannedRepair>) -> Example {
+    let finding = finding("Pods have lost their bridge", Some("Run `k3s-killall.sh`."), "veth1 is no longer on cni0");
+    let lost_bridge = Example::failing("k3s", Unknown, Reason::WantsHuman)
+        .next(Healthy, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)))
+        .with_details(SubjectDetails { finding, ..SubjectDetails::default() });
+    plan.map_or(lost_bridge, lost_services).with(|it| it.policy.mode = Mode::Observe)
+}
+
 fn of_ladder() -> Vec<(&'static str, Example)> {
     let cool_down = |it: &mut Example| it.facts.cool_down_left = Duration::from_secs(220);
     let deadline = |it: &mut Example| it.status.deadline = Some(now() + Duration::from_secs(30));
