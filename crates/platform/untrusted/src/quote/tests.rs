@@ -156,6 +156,9 @@ proptest! {
         between in prop::collection::vec("(error )?([a-z漢]{1,9} ){1,60}", 0..30),
         rest in "([a-z]{1,9} ){0,90}",
     ) {
+        // The level `info` marks a line as no error.
+        prop_assume!(!rest.split(' ').any(|word| word == "info"));
+
         let output = format!("error one {rest}\n{}\nerror two {rest}\nbye", between.join("\n"));
         let quote = quote(&output, AlwaysQuote::LastLine);
         prop_assert!(quote.starts_with("error one") && quote.contains("error two"), "{}", quote);
