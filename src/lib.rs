@@ -3,11 +3,9 @@
 //! Only `zeta_bft::` paths are public API. The workspace's other crates are internal and can change in any release.
 //! ARCHITECTURE.md describes the crates.
 //!
-//! Without the feature `node` only the protocol, its encoding and the journal are built.
+//! Without the feature `node` only the protocol and its encoding are built.
 //!
 //! # Where to start
-//!
-//! Most paths exist to keep older programs working. A new program should need only these:
 //!
 //! | To | Use |
 //! |---|---|
@@ -42,14 +40,69 @@
 #[macro_use]
 extern crate zeta_bft_cli;
 
-#[macro_use]
-mod compat_core;
-
+/// The command line of the `zeta-bft` program. It is not public API.
 #[cfg(feature = "node")]
+#[doc(hidden)]
 pub mod commands;
-#[cfg(feature = "node")]
-mod compat;
 
+/// A node's files.
 #[cfg(feature = "node")]
-pub use compat::*;
-pub use compat_core::*;
+pub mod config {
+    /// Reads the signed list of a node's members.
+    pub mod roster {
+        pub use zeta_bft_config::roster::{RosterFileError, load};
+    }
+}
+
+/// Signed statements, and the checks of them.
+pub mod protocol {
+    /// Verifies a receipt and its votes.
+    pub mod certificate {
+        pub use zeta_bft_core::protocol::certificate::{
+            CertificateError, CheckedCertificate, CheckedReceipt, CheckedVote, ReceiptError, check_receipt,
+        };
+    }
+
+    /// What a statement says about a fault.
+    pub mod evidence {
+        pub use zeta_bft_core::protocol::evidence::{EvidenceStrength, FaultClass, Reason, Verdict};
+    }
+
+    /// The members of a node's committee, and their keys.
+    pub mod roster {
+        pub use zeta_bft_core::protocol::roster::{Member, Roster, RosterError, RosterStatement};
+    }
+
+    /// Keys and signatures.
+    pub mod signing {
+        pub use zeta_bft_core::protocol::signing::{BadSignature, Domain, KeyError, VerifyingKey};
+    }
+
+    /// Signed statements and their fields.
+    pub mod statement {
+        pub use zeta_bft_core::protocol::codec::StatementCodec;
+        pub use zeta_bft_core::protocol::statement::{
+            ActionCertificate, ActionKind, ActionOutcome, Codec, DecodeError, Envelope, EpisodeStatement, Header,
+            JournalHead, OpenError, Receipt, ReceiptKind, Session, StateName, Vote, VoteChoice,
+        };
+    }
+
+    /// Names, numbers and times.
+    pub mod types {
+        pub use zeta_bft_core::protocol::types::{
+            BootId, ClusterId, Digest, EpisodeId, Incarnation, InvocationId, NameError, NodeId, Nonce, PersonaId,
+            PublicKey, Round, Rung, SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId, WardenInstance,
+        };
+    }
+}
+
+/// The protobuf encoding.
+pub mod wire {
+    pub use zeta_bft_core::protocol::policy::{KindName, Mode};
+    pub use zeta_bft_core::protocol::view::{HeldBy, OverallStatus};
+    #[cfg(not(feature = "node"))]
+    pub use zeta_bft_core::wire::v1;
+    pub use zeta_bft_core::wire::{OpenEnum, Proto, decode_envelope};
+    #[cfg(feature = "node")]
+    pub use zeta_bft_net::v1;
+}

@@ -8,11 +8,14 @@
 //! run the fleet process's loop inside this program, each with its own key and connection. The run time of `zeta-bft
 //! fleet` is compared with that of `etcdctl get --prefix` on the same keys. The load is read from etcd's metrics.
 
+mod simulated_node;
+
 use rustix::process::{Resource, getrlimit, setrlimit};
+use simulated_node::SimulatedNode;
 use std::time::Duration;
 use testkit::etcd::Etcd;
 use testkit::local::{Node, http_get, wait_until};
-use zeta_bft::{SimulatedNode, clock};
+use zeta_bft_host::clock;
 
 /// The default `interval` in `[fleet]`, at which each node reports its status.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 /// A test suite that is run against each mutant.
 pub struct Judge {

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use testkit::mutants::list::{Change, MUTANTS, Mutant};
 use testkit::mutants::weave;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 fn main() -> ExitCode {
     if !std::env::args().any(|argument| argument == "--bench") {

@@ -9,9 +9,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use testkit::program;
 use testkit::system::lab::{Unavailable, await_true};
-use zeta_bft::backend::process::protocol::{Answer, Request};
-use zeta_bft::config::paths::Paths;
-use zeta_bft::protocol::evidence::UnitState;
+use zeta_bft_backend::process::protocol::{UpAnswer, UpRequest};
+use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_host::paths::Paths;
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -88,12 +88,12 @@ impl Committee {
     pub fn unit(&self, subject: &str) -> UnitState {
         let socket = Paths::below(self.dir.path()).pid1_socket();
         let mut stream = BufReader::new(UnixStream::connect(socket).expect("`up` listens"));
-        let request = serde_json::to_string(&Request::Read { subject: subject.into() }).expect("JSON");
+        let request = serde_json::to_string(&UpRequest::Read { subject: subject.into() }).expect("JSON");
         writeln!(stream.get_mut(), "{request}").expect("`up` reads");
         let mut line = String::new();
         stream.read_line(&mut line).expect("`up` answers");
         match serde_json::from_str(&line) {
-            Ok(Answer::Unit(report)) => report.read().expect("a valid report").1,
+            Ok(UpAnswer::Unit(report)) => report.read().expect("a valid report").1,
             _ => panic!("unexpected answer for {subject}: {line}"),
         }
     }

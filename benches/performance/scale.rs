@@ -6,7 +6,7 @@ use crate::table::{Table, median};
 use rustix::process::Signal;
 use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 /// The pause before each kill, and between the kill and the first query, so that measuring does not slow the repair.
 const HANDS_OFF: Duration = Duration::from_millis(150);

@@ -7,7 +7,7 @@ use crate::table::{Table, median};
 use rustix::process::Signal;
 use testkit::committee::small_node_timings;
 use testkit::system::lab::{Unavailable, await_true};
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
     let serf = start_serf()?;

@@ -19,8 +19,8 @@ use std::time::Duration;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
-use zeta_bft::clock;
-use zeta_bft::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::statement::ReceiptKind;
+use zeta_bft_host::clock;
 
 /// This program's path inside the node.
 const DRIVER: &str = "/usr/local/bin/zeta-bft-bench";

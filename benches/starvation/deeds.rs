@@ -9,8 +9,8 @@ use std::time::Duration;
 use testkit::committee::{Node, PERSONAS, comes_true};
 use testkit::process::kill;
 use testkit::rng::Rng;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Incarnation;
+use zeta_bft_core::protocol::types::Incarnation;
+use zeta_bft_host::clock;
 
 /// Timeout for detecting a fault.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -89,7 +89,7 @@ impl Stage {
 
     pub fn under(&mut self, pressure: Pressure) {
         self.pressure = pressure;
-        self.turns.push((clock::unix(), pressure));
+        self.turns.push((clock::since_unix_epoch(), pressure));
     }
 
     /// Injects one random event and waits for recovery.
@@ -115,7 +115,7 @@ impl Stage {
             }
             Event::FreezeAgent(time) => {
                 let member = self.ring.pid(index);
-                let from = clock::unix();
+                let from = clock::since_unix_epoch();
                 kill(member, Signal::STOP);
                 self.harm_ours(&agent, |pid| {
                     kill(pid, Signal::STOP);
@@ -143,7 +143,7 @@ impl Stage {
         let Some(pid) = old.main_pid.filter(|_| old.is_running()) else { return };
 
         self.harmed.insert((subject.to_owned(), old.incarnation));
-        let from = clock::unix();
+        let from = clock::since_unix_epoch();
         kill(pid, signal);
         self.ring.signal(index, signal);
 
@@ -152,7 +152,8 @@ impl Stage {
         comes_true(LIMIT, &mut || {
             ours = ours.or_else(|| {
                 let unit = self.node.unit(subject);
-                (unit.is_running() && unit.incarnation != old.incarnation).then(|| clock::unix().saturating_sub(from))
+                (unit.is_running() && unit.incarnation != old.incarnation)
+                    .then(|| clock::since_unix_epoch().saturating_sub(from))
             });
             theirs = theirs.or_else(|| Some(self.ring.failed(index, from)?.saturating_sub(from)));
             ours.is_some() && theirs.is_some()
@@ -174,7 +175,7 @@ impl Stage {
         let unit = self.node.unit(subject);
         let Some(pid) = unit.main_pid.filter(|_| unit.is_running()) else { return };
         self.harmed.insert((subject.to_owned(), unit.incarnation));
-        let from = clock::unix();
+        let from = clock::since_unix_epoch();
         event(pid);
         self.all_well(subject, from);
     }
@@ -183,14 +184,18 @@ impl Stage {
         let node = &self.node;
         let well = comes_true(RECOVERY, &mut || node.quorum().code == 0);
         assert!(well, "the node has not recovered {RECOVERY:?} after a fault in {subject}: {}", node.quorum());
-        self.ours.push(Harm { subject: subject.to_owned(), from, until: clock::unix() + GRACE });
+        self.ours.push(Harm { subject: subject.to_owned(), from, until: clock::since_unix_epoch() + GRACE });
     }
 
     /// Waits until the other serf members see member `index` as alive.
     fn member_is_well(&mut self, index: usize, from: Duration) {
         let known = comes_true(LIMIT, &mut || self.ring.is_known(index));
         assert!(known, "serf's {} did not rejoin", MEMBERS[index]);
-        self.serfs.push(Harm { subject: MEMBERS[index].to_owned(), from, until: clock::unix() + RING_GRACE });
+        self.serfs.push(Harm {
+            subject: MEMBERS[index].to_owned(),
+            from,
+            until: clock::since_unix_epoch() + RING_GRACE,
+        });
     }
 
     /// The pids of a zeta-bft subject (if it is running) and of serf member `index`.
@@ -222,7 +227,7 @@ impl Stage {
     fn wrong(&self) -> Vec<String> {
         let receipts = self.node.receipts();
         let unharmed = receipts.iter().filter(|receipt| {
-            receipt.kind == zeta_bft::protocol::statement::ReceiptKind::Intent
+            receipt.kind == zeta_bft_core::protocol::statement::ReceiptKind::Intent
                 && !self.harmed.contains(&(receipt.subject.to_string(), receipt.before))
         });
         unharmed
@@ -239,7 +244,7 @@ impl Stage {
         self.record.wrong = self.wrong();
         self.record.repairs = self.node.receipts().iter().filter(|receipt| receipt.outcome.is_some()).count();
 
-        let end = clock::unix();
+        let end = clock::since_unix_epoch();
         let ends = self.turns.iter().skip(1).map(|(from, _)| *from).chain([end]);
         for ((from, pressure), until) in self.turns.iter().zip(ends) {
             *self.record.lasted.entry(*pressure).or_default() += until.saturating_sub(*from);

@@ -36,9 +36,9 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 use testkit::committee::{Config, PERSONAS, TestDir};
 use testkit::rng::Rng;
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
 
 /// How many times each kind of pressure is applied.
 const TURNS: u32 = 2;

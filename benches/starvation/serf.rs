@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 pub const MEMBERS: [&str; 3] = ["otto", "lior", "vera"];
 const PORT: u16 = 17946;
@@ -134,7 +134,12 @@ fn member(index: usize, log: &Log) -> Child {
     std::thread::spawn(move || {
         for line in BufReader::new(out).lines().map_while(Result::ok) {
             let Some((what, of)) = read(&line) else { continue };
-            log.lock().unwrap_or_else(PoisonError::into_inner).push(Said { at: clock::unix(), by: index, of, what });
+            log.lock().unwrap_or_else(PoisonError::into_inner).push(Said {
+                at: clock::since_unix_epoch(),
+                by: index,
+                of,
+                what,
+            });
         }
     });
     child

@@ -1,11 +1,10 @@
 //! `zeta-bft ack`
 
-use super::ask::{Silence, block_on, call_warden_as_operator, replace_controls};
+use super::ask::{block_on, call_warden_as_operator, replace_controls};
 use super::names::NameResolver;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
-use tonic::Code;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::AckRequest;
@@ -56,7 +55,8 @@ pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let names = args.name.map(|typed| candidate_names(paths, &typed)).unwrap_or_default();
     let request = AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo };
     let order = async |channel| PageServiceClient::new(channel).ack(request).await;
-    let response = block_on(async { call_warden_as_operator(paths, order).await.map_err(to_failure) })?;
+    let response =
+        block_on(async { call_warden_as_operator(paths, order).await.map_err(|error| error.into_failure().code(1)) })?;
 
     match response.until_ms {
         Some(until_ms) => say!("Acknowledged until {}:", rfc3339_s(until_ms / 1000)),
@@ -74,14 +74,4 @@ fn candidate_names(paths: &Paths, typed: &str) -> Vec<String> {
         return vec![subject];
     }
     vec![typed.to_owned(), typed.trim_end_matches('/').to_owned(), format!("{typed}.service")]
-}
-
-/// Explains why the warden did not take the acknowledgement. An older warden does not implement the call.
-fn to_failure(error: Silence) -> Failure {
-    match &error {
-        Silence::Refused(status) if status.code() == Code::Unimplemented => {
-            Failure::new("the running warden is too old for `ack`").hint("run `zeta-bft apply`")
-        }
-        _ => error.into_failure().code(1),
-    }
 }

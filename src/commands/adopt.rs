@@ -1,12 +1,12 @@
 //! `zeta-bft adopt`
 
-use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_adopt::change::Adopter;
 use zeta_bft_adopt::plan::{self, AdoptRequest, AdoptionPlan, INSTALLED_PROGRAM, UnitDecision};
 use zeta_bft_adopt::{AdoptError, root_access};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::paths::{Paths, ServiceManager};

@@ -1,12 +1,12 @@
 //! `zeta-bft agent`
 
 use super::daemon;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_agent::{self as agent, AgentError, AgentExit, AgentStartup};
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::types::PersonaId;

@@ -1,12 +1,9 @@
 //! Queries the running daemons, with timeouts, and explains failures to the operator.
 
-pub use crate::compat::cli::{Inspect, Operator, inspect, order}; // released path
 pub use zeta_bft_cli::output::{json_line, print, say};
 pub(super) use zeta_bft_cli::output::{print_if_open, replace_controls};
-pub use zeta_bft_cli::output::{print_if_open as print_to_reader, replace_controls as plain}; // released names
 
 use super::terminal::Terminal;
-use crate::commands::error::Failure;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
-use zeta_bft_core::protocol::types::{NameError, SubjectName};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_keep_alive, connect_with_rare_pings};
@@ -62,11 +59,6 @@ impl Target {
         debug_assert!(self.all || self.subject.is_some(), "the parser demands one of them");
         self.subject
     }
-}
-
-/// Parses a subject's name from the command line.
-pub fn subject(text: &str) -> Result<SubjectName, NameError> {
-    SubjectName::new(text)
 }
 
 /// Runs a query to completion on a single-threaded runtime.
@@ -192,7 +184,7 @@ impl Remote {
             return Err(Failure::new(format!("{address} does not resolve to an IP address")).code(3));
         };
 
-        let tls_paths = TlsPaths::of_inspector(directory);
+        let tls_paths = TlsPaths::for_inspector(directory);
         let invalid_identity = |error: TlsMaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };

@@ -1,9 +1,9 @@
 //! `zeta-bft certify`
 
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config as config;
 use zeta_bft_config::roster;
 use zeta_bft_core::protocol::roster::Roster;
@@ -83,7 +83,7 @@ pub(super) fn certify_at_init(paths: &Paths, roster: &Roster) -> Result<(), Fail
 
 /// Loads or creates the CA, and lists any files that were written.
 fn load_or_create_ca(paths: &Paths, roster: &Roster, key: Option<PathBuf>) -> Result<Ca, Failure> {
-    let (ca, written) = Ca::of(paths, roster, &key.unwrap_or_else(|| paths.ca_key())).map_err(with_hint)?;
+    let (ca, written) = Ca::load_or_create(paths, roster, &key.unwrap_or_else(|| paths.ca_key())).map_err(with_hint)?;
     print_written(&written);
     Ok(ca)
 }

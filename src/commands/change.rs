@@ -1,9 +1,9 @@
 //! `zeta-bft mode`, `apply`, `member` and `rotate-key`
 
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_change::{self as change, ChangeOptions, ChangeRequest, KeyOwner, NewMember};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Paths, ServiceManager};

@@ -5,11 +5,11 @@ mod steps;
 
 use self::steps::StepProblem;
 use super::ask::print;
-use crate::commands::error::Failure;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_doctor::clis;

@@ -1,13 +1,13 @@
 //! `zeta-bft checks`
 
 use super::daemon;
-use crate::commands::error::Failure;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::Arc;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};

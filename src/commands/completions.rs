@@ -1,9 +1,9 @@
 //! `zeta-bft completions`: prints a shell completion script.
 
 use super::ask::print;
-use crate::commands::error::Failure;
 use clap_complete::Shell;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 
 /// Print a shell completion script.
 #[derive(Debug, clap::Args)]

@@ -2,12 +2,13 @@
 
 use super::brief_log;
 use super::terminal::Terminal;
-use crate::commands::error::Failure;
 use std::future::Future;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
@@ -16,8 +17,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{log, runtime, service_manager};
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_up::parent::watch_parent;
-
-pub use crate::compat::config::committee::committee; // released path
 
 /// The value of `--log-format`.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -51,7 +50,7 @@ pub fn start_log() {
 /// which must not block.
 pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, use_colour: bool) {
     let process = brief_log::process_name();
-    let filter = if process.is_some() { brief_log::filter() } else { super::log_filter::from_env("info") };
+    let filter = if process.is_some() { brief_log::filter() } else { log_filter_from_env() };
     if log::is_structured() {
         return log::start_structured(filter, process, writer);
     }
@@ -61,6 +60,12 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
         Some(process) => text.event_format(brief_log::BriefFormat { process }).try_init(),
         None => text.with_ansi(use_colour).try_init(),
     };
+}
+
+/// The filter in `RUST_LOG`, or `info` if that is unset, empty or invalid.
+fn log_filter_from_env() -> EnvFilter {
+    let given = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|given| !given.is_empty());
+    given.and_then(|given| EnvFilter::try_new(given).ok()).unwrap_or_else(|| EnvFilter::new("info"))
 }
 
 /// Loads the configuration and the roster, and checks that the committee can run on them.

@@ -6,10 +6,10 @@ mod models;
 mod score;
 
 use super::ask::{PATIENCE, block_on, print};
-use crate::commands::error::Failure;
 use log_tail::LogTail;
 use std::io::{BufReader, IsTerminal as _};
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::NodeRole;
 use zeta_bft_k3s::advice::datastore;
@@ -23,7 +23,7 @@ use zeta_bft_published::opinion::{self, Opinion};
 use zeta_bft_report as report;
 use zeta_bft_untrusted as untrusted;
 
-const LOG_HINT: &str = "run journalctl as root, and use `-u k3s-agent` on a worker";
+const LOG_HINT: &str = "give the log as plain text. Run journalctl as root, and use `-u k3s-agent` on a worker";
 
 /// Explains why systemd never ran k3s.
 fn failed_start_text(blocker: &StartBlocker) -> String {
@@ -139,12 +139,13 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s`"));
     }
 
-    let mut lines = order::oldest_first(stdin.lock()).map_err(input::InputError::Read)?;
+    let unreadable = |error| Failure::new(format!("cannot read the log: {error}"));
+    let mut lines = order::oldest_first(stdin.lock()).map_err(unreadable)?;
     let mut tail = LogTail::new(&mut lines);
     let log = if args.ask || args.evidence {
-        input::read_saved_log(BufReader::new(&mut tail))?
+        input::read_saved_log(BufReader::new(&mut tail)).map_err(unreadable)?
     } else {
-        input::read_saved_log(tail.input_mut())?
+        input::read_saved_log(tail.input_mut()).map_err(unreadable)?
     };
     if args.ask && tail.has_no_log_lines() {
         return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));

@@ -2,8 +2,8 @@
 
 use super::ask::{ask_history, ask_overview, block_on, json_line, print, read_all};
 use super::terminal::Terminal;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_doctor::finding::DoctorReport;
 use zeta_bft_doctor::{self as doctor, WardenAnswers};
 use zeta_bft_host::paths::Paths;
@@ -27,7 +27,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let (answers, problems) = query_warden(paths).await;
         Ok(doctor::examine_with_problems(paths, &answers, &problems).await)
     })?;
-    let report = DoctorReport::of(&sections);
+    let report = DoctorReport::from_sections(&sections);
     print(&if args.json { json_line(&report)? } else { format_for_terminal(&report.render(), Terminal::stdout()) })?;
     Ok(ExitCode::from(report.exit_code()))
 }

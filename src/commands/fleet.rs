@@ -3,10 +3,10 @@
 use super::ask::{PATIENCE, block_on};
 use super::hold::HoldTime;
 use super::{config_failure, daemon};
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::types::{NodeId, PublicKey};
 use zeta_bft_fleet::admin::plan::{FleetChange, InitOptions, split_name_and_address};

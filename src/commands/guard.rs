@@ -3,8 +3,8 @@
 mod k3s;
 mod service;
 
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 
 const USAGE: &str = "zeta-bft guard [OPTIONS] <UNIT> [--http <URL> | --tcp <ADDRESS> | -- <COMMAND>...]

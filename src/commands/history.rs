@@ -6,14 +6,11 @@ mod outages;
 mod retries;
 pub(super) mod trail;
 
-pub use crate::compat::cli::receipt_line; // released path
-
 use super::ask::{
     Silence, ask_history, ask_overview, block_on, json_line, print, print_if_open, read_all, replace_controls, say,
 };
 use super::names::{self, NameResolver};
 use super::terminal::Terminal;
-use crate::commands::error::Failure;
 use action::load_step_names;
 use jiff::Timestamp;
 use retries::{EntryVisibility, RetrySeries};
@@ -21,6 +18,7 @@ use std::borrow::Borrow;
 use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{HistoryEvent, HistoryReader};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::error::with_default_hint;
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::wire::Known;
@@ -344,10 +342,6 @@ pub(super) fn detail_text(entry: &HistoryEntry) -> String {
     }
 }
 
-pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
-    coloured_line(entry, Terminal::PIPE)
-}
-
 /// Formats a repair as one line, after its sequence number and time. On a terminal, its outcome is coloured.
 fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
     let line = match RunbookRecord::from_history_entry(entry) {
@@ -391,6 +385,10 @@ pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &st
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn repair_line(entry: &HistoryEntry) -> String {
+        coloured_line(entry, Terminal::PIPE)
+    }
 
     #[test]
     fn the_since_option_accepts_an_age_a_date_or_a_time_with_a_zone() {

@@ -1,9 +1,9 @@
 //! `zeta-bft hold`
 
 use super::ask::{Target, ask_view, block_on, operator_client, replace_controls, send_order_and_print};
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::HoldRequest;

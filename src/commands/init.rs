@@ -1,10 +1,10 @@
 //! `zeta-bft init`: creates this node's configuration, keys and roster, then starts the committee.
 
 use super::ask::{ask_overview, block_on, replace_controls};
-use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, Settings, default_node_toml, roster};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};

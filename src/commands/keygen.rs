@@ -1,9 +1,9 @@
 //! `zeta-bft keygen`
 
 use super::ask::print;
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::keys;
 

@@ -1,9 +1,9 @@
 //! `zeta-bft leash`: a hidden command that runs another command, and kills it if `zeta-bft up` exits.
 
-use crate::commands::error::Failure;
 use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_up::parent_guard::{self, GuardOutcome};
 
 /// systemd's exit status for a command that could not be started.

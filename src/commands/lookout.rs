@@ -1,9 +1,9 @@
 //! `zeta-bft lookout`
 
 use super::daemon;
-use crate::commands::error::Failure;
 use sd_notify::NotifyState;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
 use zeta_bft_k3s::collector;

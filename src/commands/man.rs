@@ -1,9 +1,9 @@
 //! `zeta-bft man`: prints the man page.
 
 use super::ask::print;
-use crate::commands::error::Failure;
 use std::io::Write as _;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 
 pub fn run() -> Result<ExitCode, Failure> {
     let mut text = Vec::new();

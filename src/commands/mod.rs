@@ -2,61 +2,56 @@
 
 mod ack;
 mod adopt;
-pub mod agent;
-pub mod approve;
-pub mod ask;
+mod agent;
+mod approve;
+mod ask;
 mod brief_log;
-pub mod certify;
+mod certify;
 mod change;
-pub mod check_config;
+mod check_config;
 mod checks;
-pub mod completions;
-pub mod daemon;
+mod completions;
+mod daemon;
 mod diagnose;
-pub mod doctor;
-pub mod explain;
-pub mod fleet;
+mod doctor;
+mod explain;
+mod fleet;
 mod guard;
-pub mod hand;
 mod help;
-pub mod history;
-pub mod hold;
-pub mod init;
-pub mod keygen;
-pub mod leash;
-mod log_filter;
-pub mod lookout;
-pub mod man;
+mod history;
+mod hold;
+mod init;
+mod keygen;
+mod leash;
+mod lookout;
+mod man;
 mod names;
 mod overview;
-pub mod page;
-pub mod polkit;
+mod page;
+mod polkit;
 mod post;
 mod posts;
-pub mod quorum;
-pub mod readmit;
-pub mod release;
+mod quorum;
+mod readmit;
+mod release;
 mod restore_cli;
-pub mod roster;
+mod roster;
 mod runbooks;
-pub mod rung;
 mod save_config;
 mod status;
 mod targets;
 mod test_page;
-pub mod up;
+mod up;
 pub mod verify;
-pub mod warden;
-pub mod wrap;
+mod warden;
+mod wrap;
 
-pub mod error {
-    pub use zeta_bft_cli::error::Failure;
-}
+pub use warden::warden_settings;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-use error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::terminal;
 use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_host::{log, service_manager};
@@ -127,13 +122,9 @@ enum Command {
     /// Print the manual page.
     Man,
     #[command(hide = true)]
-    Hand(hand::Args),
-    #[command(hide = true)]
     Lookout(lookout::Args),
     #[command(hide = true)]
     Checks(checks::Args),
-    #[command(hide = true)]
-    Rung(rung::Args),
     #[command(hide = true)]
     RestoreCli(restore_cli::Args),
     #[command(hide = true)]
@@ -195,7 +186,7 @@ impl Cli {
 
         let paths = match (&self.dir, &self.command) {
             (Some(dir), _) => Paths::below(dir),
-            (None, Command::Up(_)) => Paths::of_up().unwrap_or_else(Paths::system),
+            (None, Command::Up(_)) => Paths::for_up().unwrap_or_else(Paths::system),
             // These commands always act on the real node, never on a directory left by `up`.
             (None, Command::Init(_) | Command::Adopt(_)) => Paths::system(),
             (None, _) => Paths::found(),
@@ -242,10 +233,8 @@ impl Cli {
             Command::Targets(args) => targets::run(&paths, &args),
             Command::Completions(args) => completions::run(&args),
             Command::Man => man::run(),
-            Command::Hand(args) => daemon::patiently(hand::run(&paths, args)),
             Command::Checks(args) => daemon::patiently(checks::run(&paths, args)),
             Command::Lookout(args) => daemon::patiently(lookout::run(&paths, args)),
-            Command::Rung(args) => rung::run(&paths, &args),
             Command::RestoreCli(args) => restore_cli::run(&paths, &args),
             Command::SaveConfig(args) => save_config::run(&paths, &args),
             Command::Page(args) => page::run(&paths, &args),

@@ -4,8 +4,8 @@
 //! accepted.
 
 use super::ask::{ask_view, block_on, replace_controls};
-use super::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};

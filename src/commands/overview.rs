@@ -1,8 +1,8 @@
 //! Gets the committee's status for `status` and `quorum`: from the warden, or else from an agent.
 
 use super::ask::{ask_overview, ask_quorum};
-use super::error::Failure;
 use std::collections::BTreeSet;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::KeyHolder;

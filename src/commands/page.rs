@@ -3,11 +3,10 @@
 mod standby;
 mod warden;
 
-use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_backend::page::{Page, read_page_bytes, write_failure};
+use zeta_bft_backend::page::{read_page_bytes, write_failure};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
-use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::digest::ATTEMPT_LIMIT;
@@ -49,7 +48,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let delivered = runtime.block_on(deliver_all(paths, args));
+    let delivered = runtime.block_on(load_and_deliver(paths, args));
     // Do not wait for background tasks, because a DNS lookup that timed out may still be running.
     runtime.shutdown_background();
     match delivered {
@@ -67,29 +66,17 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Delivers each notice of the page, even after one has failed. The error joins all failures.
-async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), DeliveryError> {
+async fn load_and_deliver(paths: &Paths, args: &Args) -> Result<(), DeliveryError> {
     // Do not report the parser's error: it could quote a line with a secret URL.
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.map_err(|_| "cannot load the configuration; run `zeta-bft check-config`")?;
-
-    let mut failures = Vec::new();
-    for notice in read_notices(paths, args, &settings.page)? {
-        failures.extend(deliver(&settings, notice).await.err());
-    }
-
-    let join = |all: DeliveryError, next: DeliveryError| format!("{}; {}", all.reason, next.reason).into();
-    match failures.into_iter().reduce(join) {
-        Some(failure) => Err(failure),
-        None => Ok(()),
-    }
+    deliver(&settings, read_notice(paths, args, &settings.page)?).await
 }
 
-/// The notices to deliver. A page file from an older version names no destination, so that page goes to all
-/// destinations.
-fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<Notice>, String> {
+/// Reads the notice from the command line under `up`, and otherwise from the file that the warden has left.
+fn read_notice(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Notice, String> {
     if let Some(json) = &args.notice {
-        return Ok(vec![serde_json::from_str(json).map_err(|error| format!("invalid notice: {error}"))?]);
+        return serde_json::from_str(json).map_err(|error| format!("invalid notice: {error}"));
     }
     if settings.destinations().is_empty() && settings.heartbeat_interval.is_none() {
         return Err(format!(
@@ -101,17 +88,7 @@ fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<V
     let file = paths.page(&args.number);
     let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());
     let bytes = read_page_bytes(&file).map_err(unreadable)?;
-    if let Ok(notice) = serde_json::from_slice(&bytes) {
-        return Ok(vec![notice]);
-    }
-
-    let page = Page::read(&file).map_err(unreadable)?;
-    let now_ms = clock::unix_ms();
-    Ok(settings
-        .destinations()
-        .into_iter()
-        .map(|destination| Notice::from_legacy_page(destination, &page, now_ms))
-        .collect())
+    serde_json::from_slice(&bytes).map_err(|error| unreadable(error.into()))
 }
 
 /// Writes the text of `notice`, unless it is a heartbeat, and sends the notice to its destination.

@@ -1,8 +1,8 @@
 //! `zeta-bft polkit`
 
 use super::ask::print;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::polkit;
 
 /// Print the polkit rule that allows the warden to send pages.

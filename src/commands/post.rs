@@ -2,11 +2,11 @@
 
 use super::daemon;
 use super::wrap::{BRIEF_EVIDENCE, FLUSH_LIMIT, log_through_relay};
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_host::paths::{Paths, ServiceManager};

@@ -1,8 +1,8 @@
 //! `zeta-bft posts`: shows which persona runs on each guard post.
 
 use super::names::NameResolver;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::commands::{memory, show};

@@ -2,7 +2,6 @@
 
 mod text;
 
-pub use crate::compat::cli::subject_lines; // released path
 pub(crate) use text::detail_lines;
 
 use super::ask::{Remote, Silence, block_on, inspect_client, json_line, print, print_if_open, query};
@@ -11,14 +10,13 @@ use super::names::{self, NameResolver};
 use super::overview::{ask_warden_or_local_agent, exit_code, unverified_overview};
 use super::status::problems::warden_outage;
 use super::terminal::Terminal;
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::wire::MAX_ATTESTATIONS;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::JitteredBackoff;
-use zeta_bft_net::grpc::older_peers::ResponseStream;
 use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health;
@@ -162,9 +160,8 @@ async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> 
         let watch_request = request.clone();
         let is_local = matches!(source, ViewSource::Local(_));
         let question = async |channel| {
-            let request =
-                if is_local { NodeOverview::grpc_request(watch_request) } else { tonic::Request::new(watch_request) };
-            Ok(tonic::Response::new(ResponseStream::new(inspect_client(channel).watch(request).await?)))
+            let request = if is_local { NodeOverview::grpc_request(watch_request) } else { watch_request };
+            inspect_client(channel).watch(request).await
         };
         let stream = match source {
             ViewSource::Local(paths) => query(&paths.inspect_socket(), question).await.map(|views| (views, None)),

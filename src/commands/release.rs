@@ -1,8 +1,8 @@
 //! `zeta-bft release`
 
 use super::ask::{Target, operator_client, send_order_and_print};
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::ReleaseRequest;
 use zeta_bft_posts::commands::hold;

@@ -1,8 +1,8 @@
 //! `zeta-bft restore-cli`
 
-use crate::commands::error::Failure;
 use std::ffi::OsStr;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Paths, ServiceManager};

@@ -1,8 +1,8 @@
 //! `zeta-bft roster`
 
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config as config;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::keys::{self, KeyFileError};

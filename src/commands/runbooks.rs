@@ -4,8 +4,8 @@ mod list;
 mod order;
 
 use super::ask::{Silence, ask_view, block_on};
-use super::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumView;

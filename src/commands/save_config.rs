@@ -1,8 +1,8 @@
 //! `zeta-bft save-config`: saves a copy of the last valid configuration.
 
 use super::daemon;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_setup::root_policy;
 

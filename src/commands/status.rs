@@ -6,11 +6,11 @@ mod quiet;
 mod since;
 
 use super::ask::{PATIENCE, block_on, json_line, print, replace_controls};
-use super::error::Failure;
 use super::names;
 use super::overview::{ask_warden_or_local_agent, exit_code};
 use super::terminal::{Terminal, Tone};
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;

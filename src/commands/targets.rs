@@ -1,10 +1,10 @@
 //! `zeta-bft targets`: prints this node's metrics addresses as Prometheus targets.
 
 use super::ask::print;
-use crate::commands::error::Failure;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::ports::read_metrics_address;
 use zeta_bft_config::status_page::canonical_host;
 use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};

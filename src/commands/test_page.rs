@@ -1,9 +1,9 @@
 //! `zeta-bft test-page`
 
 use super::ask::{PATIENCE, Silence, block_on, json_line, print, replace_controls, response_body, with_timeout};
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;

@@ -1,9 +1,9 @@
 //! `zeta-bft up`
 
 use super::{brief_log, daemon};
-use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::fallback;
 use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_root::policy::keep_saving;

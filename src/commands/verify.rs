@@ -7,11 +7,11 @@ mod journal_file;
 mod sequence;
 
 use super::ask::{print, replace_controls};
-use crate::commands::error::Failure;
 use checker::StatementChecker;
 use inputs::InputFiles;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::wire::{Proto, decode_envelope};
 use zeta_bft_host::files;

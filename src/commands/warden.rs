@@ -2,15 +2,15 @@
 
 mod settings;
 
-pub(crate) use settings::warden_settings;
+pub use settings::warden_settings;
 
 use super::daemon;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_backend::heartbeat::HeartbeatSender;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_config::{self as config, Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;

@@ -1,9 +1,9 @@
 //! `zeta-bft wrap`
 
 use super::daemon;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::loaded;
 use zeta_bft_config::problems::k3s_directories;
 use zeta_bft_config::wrapper::{WrapperSettings, persona_footprints};
@@ -84,7 +84,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         if persona.probe == default_probe(&persona.command) {
             persona.probe = default_probe(&args.command);
         }
-        persona.harness = Harness::of_command(&args.command).or(persona.harness);
+        persona.harness = Harness::from_command(&args.command).or(persona.harness);
         persona.command = args.command;
         persona.work.ends_with_prompt = false;
         persona.work.reporting = ReportingSettings::default();

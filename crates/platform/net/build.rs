@@ -4,7 +4,6 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use std::path::PathBuf;
 
 const PROTO: &str = "../../../proto";
-const FROZEN: &str = "../../../proto/compat";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={PROTO}");
@@ -12,16 +11,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let services = ["peer", "warden", "operator", "wrapper", "inspect", "fleet", "host", "page"];
     let files = services.map(|name| format!("zeta/bft/v1/{name}.proto"));
     let packages = ["runbook", "diagnosis"].map(|name| format!("zeta/bft/{name}/v1/{name}.proto"));
-    let with_messages_of = |module| tonic_prost_build::configure().extern_path(".zeta.bft.v1", module);
 
-    let current = protox::compile(files.iter().chain(&packages), [PROTO])?;
-    std::fs::write(out.join("methods.rs"), list_methods(&current))?;
-    with_messages_of("::zeta_bft_core::wire::v1").compile_fds(current)?;
-
-    let released = protox::compile(&files, [FROZEN, PROTO])?;
-    let out = out.join("compat");
-    std::fs::create_dir_all(&out)?;
-    Ok(with_messages_of("::zeta_bft_core::compat::wire::v1").out_dir(out).compile_fds(released)?)
+    let descriptors = protox::compile(files.iter().chain(&packages), [PROTO])?;
+    std::fs::write(out.join("methods.rs"), list_methods(&descriptors))?;
+    let config = tonic_prost_build::configure().extern_path(".zeta.bft.v1", "::zeta_bft_core::wire::v1");
+    Ok(config.compile_fds(descriptors)?)
 }
 
 /// The source of the enum `Method`, and of the table `METHODS`, which has each method's path.

@@ -1,5 +1,6 @@
 //! Saved evidence with known causes, on which a model is scored. A case is the two files `NAME.txt` and `NAME.toml`.
 
+use encoding_rs::UTF_8;
 use regex::{Regex, RegexBuilder};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -136,12 +137,13 @@ fn compile_pattern(file: &Path, text: &str) -> Result<Regex, CaseError> {
 
 /// Reads a case's file, without a byte order mark and with Unix line ends. An empty or binary file is an error.
 fn read_text(file: &Path) -> Result<String, CaseError> {
-    let text =
-        files::read_text(file, MAX_EVIDENCE as u64).map_err(|error| CaseError::Unreadable(file.to_owned(), error))?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let bytes = files::read_regular(file, MAX_EVIDENCE as u64)
+        .map_err(|error| CaseError::Unreadable(file.to_owned(), error))?;
+    let (text, is_malformed) = UTF_8.decode_with_bom_removal(&bytes);
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
 
-    if text.contains('\0') {
-        return Err(invalid_file(file, "it has NUL bytes; save it as UTF-8 text"));
+    if is_malformed || text.contains('\0') {
+        return Err(invalid_file(file, "it is not UTF-8 text"));
     }
     if text.trim().is_empty() {
         return Err(invalid_file(file, "it is empty"));

@@ -1,12 +1,12 @@
 //! Selects and asks the user's own models, without a committee.
 
 use crate::commands::ask::block_on;
-use crate::commands::error::Failure;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::question::runs_without_tools;
-use zeta_bft_host::{files, runtime};
+use zeta_bft_host::runtime;
 use zeta_bft_published::opinion::{ModelReply, Opinion};
 use zeta_bft_wrapper::ModelClient;
 
@@ -97,7 +97,7 @@ fn installed_model(mut command: Vec<String>) -> Result<ModelClient, Failure> {
         if program.contains('/') {
             *program = std::path::absolute(&program)?.display().to_string();
         }
-        if !files::is_installed(program) {
+        if which::which(&program).is_err() {
             return Err(Failure::new(format!("cannot run {program}: not found, or not executable")));
         }
     }

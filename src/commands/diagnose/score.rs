@@ -3,10 +3,10 @@
 use super::cases::{self, Grade, ScoringCase};
 use super::models::{ModelSelection, until_interrupted};
 use crate::commands::ask::print;
-use crate::commands::error::Failure;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_published::opinion::{HEADING, Opinion};
 use zeta_bft_untrusted as untrusted;
 

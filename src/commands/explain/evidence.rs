@@ -1,9 +1,9 @@
 //! `zeta-bft explain SUBJECT --evidence`
 
 use crate::commands::ask::{block_on, print};
-use crate::commands::error::Failure;
 use crate::commands::names::NameResolver;
 use std::process::ExitCode;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 

@@ -2,10 +2,10 @@
 
 use super::diagnoses::render_block;
 use crate::commands::ask::{ORDER_TIMEOUT, Silence, block_on, call_warden_as_operator, json_line, print};
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
 use tonic::Code;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_diagnosis::store;
 use zeta_bft_diagnosis::summary::{DiagnosisState, DiagnosisSummary};

@@ -1,11 +1,9 @@
 //! `zeta-bft guard UNIT`: turns the command line into a subject, and has it added or removed.
 
-use crate::commands::error::Failure;
 use crate::commands::{change, config_failure};
-use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 use zeta_bft_change::{ChangeOptions, ChangeRequest, NewProbe, NewSubject};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
@@ -182,11 +180,7 @@ fn default_name(unit: &str) -> String {
 /// Finds the absolute path of `program`, as a shell would. Symbolic links are not resolved, because a program may
 /// depend on the name by which it is run.
 fn find_program(program: &str) -> Result<String, Failure> {
-    // An empty search path has one empty directory, so a program with a slash is looked up as it is written.
-    let search_path =
-        if program.contains('/') { OsString::new() } else { std::env::var_os("PATH").unwrap_or_default() };
-    let mut candidates = std::env::split_paths(&search_path).map(|directory| directory.join(program));
-    let found = candidates.find(|path| Path::is_file(path)).ok_or_else(|| {
+    let found = which::which(program).map_err(|_| {
         Failure::new(format!("the probe's program `{program}` was not found"))
             .hint("give its path, and each argument as a word of its own. For a pipeline, use `-- sh -c '...'`")
     })?;

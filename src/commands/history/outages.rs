@@ -2,12 +2,12 @@
 
 use super::{Args, warn};
 use crate::commands::ask::{ask_view, block_on, json_line, print_if_open, replace_controls};
-use crate::commands::error::Failure;
 use crate::commands::names;
 use crate::commands::terminal::Terminal;
 use serde::Serialize;
 use std::io::ErrorKind;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};

@@ -6,10 +6,10 @@
 
 use super::standby::{self, SecretVersion};
 use crate::commands::daemon;
-use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
 use zeta_bft_doctor::units::UnitPropertyMap;
 use zeta_bft_host::paths::{Paths, ServiceManager};

@@ -2,9 +2,9 @@
 
 use super::WardenSnapshot;
 use crate::commands::ask::{self, json_line, replace_controls};
-use crate::commands::error::Failure;
 use crate::commands::terminal::{Terminal, Tone};
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::runbook::entry::RunbookMark;
 use zeta_bft_core::protocol::runbook::status::RunbookStatus;

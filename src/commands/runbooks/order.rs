@@ -4,10 +4,10 @@ use super::{OrderAction, WardenSnapshot};
 use crate::commands::ask::{
     Silence, ask_history, ask_view, call_warden_as_operator, print, read_all, replace_controls, with_timeout,
 };
-use crate::commands::error::Failure;
 use crate::commands::names::NameResolver;
 use crate::commands::terminal::Terminal;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::runbook::{Runbook, to_json};
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_host::clock;

@@ -79,7 +79,7 @@ fn check_and_queue_line(
     pending: &mut BTreeMap<(u64, Digest), ExportItem>,
 ) {
     if let Ok(order) = serde_json::from_slice::<OrderEntry>(line) {
-        pending.insert((order.seq, Digest::of(line)), ExportItem::Order(order));
+        pending.insert((order.seq, Digest::sha256(line)), ExportItem::Order(order));
         return;
     }
     let entry: HistoryEntry = match serde_json::from_slice(line) {

@@ -6,7 +6,7 @@ use zeta_bft_fleet::settings::USER;
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::settings::{FileReaders, FleetGateSettings, WardenSettings};
 
-pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettings {
+pub fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettings {
     let mut problems = config::problems::problem_sources(&node);
     problems.push(zeta_bft_report::login::expiring_login_problems);
 

@@ -101,7 +101,7 @@ impl Hasher for BufferedHasher {
     }
 
     fn finish(&self) -> u64 {
-        let Digest(digest) = Digest::of(&self.0);
+        let Digest(digest) = Digest::sha256(&self.0);
         u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"))
     }
 }

@@ -45,7 +45,7 @@ pub fn subject(name: &str) -> SubjectName {
 
 /// A deterministic key for a name.
 pub fn key(of: &str) -> SigningKey {
-    SigningKey::from_seed(&Digest::of(of.as_bytes()).0)
+    SigningKey::from_seed(&Digest::sha256(of.as_bytes()).0)
 }
 
 /// How many moves of each kind remain. Together with the depth, this bounds the exploration.
@@ -271,7 +271,7 @@ fn policy() -> Policy {
     };
 
     Policy {
-        digest: Digest::of(b"policy"),
+        digest: Digest::sha256(b"policy"),
         mode: Mode::Act,
         subjects: [(subject("db"), unit), (subject("otto"), wrapper("otto"))].into(),
         node_per_day: 9,

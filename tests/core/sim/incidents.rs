@@ -165,7 +165,7 @@ impl Run {
             own.class = Some(class);
             own.evidence = class.evidence();
             own.reason = reason;
-            own.observation = Digest::of(name.as_bytes());
+            own.observation = Digest::sha256(name.as_bytes());
         }
 
         let own = own.clone();

@@ -2,7 +2,6 @@
 //! of each unsynced write.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use testkit::protocol::signatures::Scheme;
@@ -10,7 +9,7 @@ use testkit::rng::Rng;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
-use zeta_bft_core::protocol::types::{Digest, PublicKey, SubjectName};
+use zeta_bft_core::protocol::types::{Digest, PublicKey};
 use zeta_bft_core::protocol::warden::{Attempt, RecoveredJournal};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_journal::{Disk, Journal, JournalDamage, Salt, Scan, recover, scan};
@@ -173,10 +172,6 @@ impl VirtualJournal {
         let Scan { records, damage, .. } = self.scan();
         let key = VerifyingKey::new(*warden).expect("the plan's warden has a usable key");
         recover(&records, damage.as_ref(), &key, codec)
-    }
-
-    pub fn stored_retries(&self, codec: &Scheme) -> BTreeMap<SubjectName, u32> {
-        zeta_bft_journal::stored_retries(&self.scan().records, codec)
     }
 
     /// Opens the journal as a starting warden does. `None` if the disk failed.

@@ -95,7 +95,7 @@ impl K3sFault {
         };
 
         let cause = if matches!(self, Self::Fails { .. }) { Self::Fails { starts: 0 } } else { self };
-        let digest = Digest::of(format!("{cause:?}").as_bytes());
+        let digest = Digest::sha256(format!("{cause:?}").as_bytes());
         ServiceReading { run: unit.incarnation, verdict, class, reason, digest }
     }
 }

@@ -38,7 +38,7 @@ impl Probe {
             Some(FaultClass::Unknown) => Verdict::Unknown,
             Some(_) => Verdict::Down,
         };
-        let digest = Digest::of(reason.as_str().as_bytes());
+        let digest = Digest::sha256(reason.as_str().as_bytes());
         ServiceReading { run: unit.state.incarnation, verdict, class, reason, digest }
     }
 

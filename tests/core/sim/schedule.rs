@@ -191,7 +191,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
     subjects.insert(foreign(), unit);
 
     Policy {
-        digest: Digest::of(b"the simulator's policy"),
+        digest: Digest::sha256(b"the simulator's policy"),
         mode,
         subjects,
         node_per_day,

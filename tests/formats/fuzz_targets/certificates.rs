@@ -7,14 +7,14 @@
 use super::world::{PERSONAS, key, roster, sealed, session_key};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft::protocol::certificate::{MAX_AGE, ReceiptSequence, check_receipt};
-use zeta_bft::protocol::evidence::Verdict;
-use zeta_bft::protocol::signing::{Domain, SigningKey};
-use zeta_bft::protocol::statement::{
-    Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Heartbeat, Receipt, Session, Vote,
+use zeta_bft_core::protocol::certificate::{MAX_AGE, ReceiptSequence, check_receipt};
+use zeta_bft_core::protocol::evidence::Verdict;
+use zeta_bft_core::protocol::signing::{Domain, SigningKey};
+use zeta_bft_core::protocol::statement::{
+    Codec, Envelope, EpisodeStatement, EquivocationProof, Heartbeat, Receipt, Session, Vote, VoteChoice,
 };
-use zeta_bft::protocol::types::{PersonaId, SubjectName, VendorId};
-use zeta_bft::wire::{Proto, max_payload};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
+use zeta_bft_core::wire::{Proto, max_payload};
 
 fn signer(persona: &PersonaId) -> Option<&'static SigningKey> {
     PERSONAS.iter().any(|(name, _)| *name == persona.as_str()).then(|| session_key(persona.as_str()))
@@ -89,7 +89,7 @@ fn authorised(receipt: &Receipt, counted: &BTreeSet<VendorId>) {
     for sealed in &certificate.votes {
         let vote: Vote = Proto.decode(&sealed.payload).expect("it was checked");
         let seen = &vote.attestation;
-        assert_eq!((vote.choice, vote.class, vote.nonce), (Choice::Approve, receipt.class, episode.nonce));
+        assert_eq!((vote.choice, vote.class, vote.nonce), (VoteChoice::Approve, receipt.class, episode.nonce));
         assert_eq!((&vote.subject, vote.incarnation), (&receipt.subject, receipt.before));
         assert_eq!((&seen.subject, seen.incarnation), (&receipt.subject, receipt.before), "its own observation");
         assert_eq!((seen.verdict, seen.class), (Verdict::Down, Some(receipt.class)));

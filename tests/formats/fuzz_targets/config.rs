@@ -1,9 +1,9 @@
 //! Fuzzes the configuration: `node.toml` and its fragments, separated by [`SEPARATOR`] lines.
 
 use std::path::Path;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::config::users::{Account, Users};
-use zeta_bft::config::{ConfigError, Settings, parse_files};
+use zeta_bft_config::{ConfigError, Settings, parse_files};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::users::{Account, Users};
 
 /// Separates two files in the input.
 pub(crate) const SEPARATOR: &str = "#--\n";

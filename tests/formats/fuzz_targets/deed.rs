@@ -3,8 +3,9 @@
 use super::Reader;
 use super::lines::block_on;
 use serde_json::Value;
-use zeta_bft::backend::systemd::deed::{self, Deed};
-use zeta_bft::backend::{ActReport, BackendError};
+use zeta_bft_backend::{ActReport, BackendError};
+use zeta_bft_host::systemd::request;
+use zeta_bft_host::systemd::request::ActionRequest;
 
 /// Fuzzes the executor's protocol. The first byte selects the request parser or the reply parser.
 pub(crate) fn deed(data: &[u8]) {
@@ -12,8 +13,8 @@ pub(crate) fn deed(data: &[u8]) {
     if data.byte() == 0 { asked(data.0) } else { answered(data.0) }
 }
 
-fn order(mut bytes: &[u8]) -> Option<Deed> {
-    block_on(deed::take(&mut bytes)).ok()
+fn order(mut bytes: &[u8]) -> Option<ActionRequest> {
+    block_on(request::read_request(&mut bytes)).ok()
 }
 
 /// Parses a request as the executor does. Asserts that it round-trips, and that a missing field, an extra field or a
@@ -45,14 +46,14 @@ fn asked(data: &[u8]) {
 }
 
 fn answer(mut bytes: &[u8]) -> Result<ActReport, BackendError> {
-    block_on(deed::answer(&mut bytes))
+    block_on(request::read_result(&mut bytes))
 }
 
 /// Parses a reply as the warden does. Asserts that it round-trips, and that a truncated reply is an error.
 fn answered(data: &[u8]) {
     let went = answer(data);
     let mut written = Vec::new();
-    block_on(deed::tell(&mut written, answer(data))).expect("into memory");
+    block_on(request::send_result(&mut written, answer(data))).expect("into memory");
     match (went, answer(&written)) {
         (Ok(went), Ok(again)) => assert_eq!(went, again),
         (Err(BackendError::Untouched(why)), Err(BackendError::Untouched(again)))

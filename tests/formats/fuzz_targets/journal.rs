@@ -5,12 +5,12 @@ use super::{Reader, framed};
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use zeta_bft::journal::{Disk, Journal, JournalError, Salt, Scan, compact, recover, scan};
-use zeta_bft::protocol::record::{Record, chain_hash};
-use zeta_bft::protocol::signing::{Domain, VerifyingKey};
-use zeta_bft::protocol::statement::{Codec, JournalHead};
-use zeta_bft::protocol::warden::Recovered;
-use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::record::{Record, chain_hash};
+use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
+use zeta_bft_core::protocol::statement::{Codec, JournalHead};
+use zeta_bft_core::protocol::warden::RecoveredJournal;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_journal::{Disk, Journal, JournalError, Salt, Scan, compact, recover, scan};
 
 /// A known salt, so that the fuzzer can write valid records.
 const SALT: Salt = Salt::new(*b"a fuzzer's salt.");
@@ -144,9 +144,9 @@ fn file(bytes: &[u8]) -> Scan {
 fn carried_over(
     journal: &mut Journal<Memory>,
     disk: &Memory,
-    records: &[zeta_bft::journal::StoredRecord],
+    records: &[zeta_bft_journal::StoredRecord],
     verifier: &VerifyingKey,
-    before: &Recovered,
+    before: &RecoveredJournal,
 ) {
     let Ok(head) = compact(journal, OTHER_SALT, records, key("warden"), &Proto) else { return };
     let found = scan(&disk.bytes());
@@ -155,9 +155,9 @@ fn carried_over(
     let head_after = after.head;
     let before_head = before.head;
     assert_eq!(head_after, head);
-    let said = |recovered: Recovered| format!("{recovered:?}");
+    let said = |recovered: RecoveredJournal| format!("{recovered:?}");
     assert_eq!(
-        said(Recovered { head: before_head, ..after }),
+        said(RecoveredJournal { head: before_head, ..after }),
         said(before.clone()),
         "compaction preserves the recovered state"
     );

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use zeta_bft::protocol::evidence::{
-    Activity, Enablement, Evidence, ExitZero, FaultClass, LastExit, UnitReading, UnitState, Verdict, classify_unit,
+use zeta_bft_core::protocol::evidence::{
+    Activity, Enablement, EvidenceStrength, ExitZero, FaultClass, LastExit, UnitReading, UnitState, Verdict,
+    classify_unit,
 };
-use zeta_bft::protocol::types::{Incarnation, InvocationId};
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId};
 use zeta_bft_k3s::advice::pods::container_log;
 use zeta_bft_k3s::decision::classify::{self, Finding, ObservedUnit, SampleClassifier};
 use zeta_bft_k3s::decision::history::SampleHistory;
@@ -260,7 +261,7 @@ fn check_invariants(finding: &Finding, sample: &Sample, state: &UnitState, readi
     if finding.class == Some(FaultClass::Crash) && finding.verdict == Verdict::Down {
         assert!(matches!(reading, UnitReading::Crashed(_)), "a crash needs systemd's report");
     }
-    if finding.evidence == Evidence::Hard {
+    if finding.evidence == EvidenceStrength::Hard {
         assert!(!matches!(reading, UnitReading::Running), "a probe is never hard evidence: {finding:?}");
     }
     if finding.class == Some(FaultClass::Broken) && finding.is_votable() {

@@ -2,7 +2,9 @@
 
 use super::Reader;
 use std::fmt::Debug;
-use zeta_bft::backend::process::protocol::{Answer, LINE_MAX, LineError, Request, UnitReport, read_line, write_line};
+use zeta_bft_backend::process::protocol::{
+    LINE_MAX, LineError, UnitReport, UpAnswer, UpRequest, read_line, write_line,
+};
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -42,19 +44,19 @@ where
 pub(crate) fn pid1_line(data: &[u8]) {
     let mut data = Reader(data);
     if data.byte() == 0 {
-        for request in all::<Request>(data.0) {
-            if let Request::Act(order) = request {
+        for request in all::<UpRequest>(data.0) {
+            if let UpRequest::Act(order) = request {
                 let _ = (order.incarnation(), order.class());
             }
         }
         return;
     }
-    for answer in all::<Answer>(data.0) {
+    for answer in all::<UpAnswer>(data.0) {
         match answer {
-            Answer::Units(reports) => reports.iter().for_each(unit),
-            Answer::Unit(report) => unit(&report),
-            Answer::Owner(Some(owner)) => drop(owner.read()),
-            Answer::Owner(None) | Answer::Stopping | Answer::Done { .. } | Answer::Refused { .. } => {}
+            UpAnswer::Units(reports) => reports.iter().for_each(unit),
+            UpAnswer::Unit(report) => unit(&report),
+            UpAnswer::Owner(Some(owner)) => drop(owner.read()),
+            UpAnswer::Owner(None) | UpAnswer::Stopping | UpAnswer::Done { .. } | UpAnswer::Refused { .. } => {}
         }
     }
 }

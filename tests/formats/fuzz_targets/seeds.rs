@@ -14,16 +14,19 @@ use super::{diagnosis, framed};
 use prost::Message as _;
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft::backend::systemd::deed::Deed;
-use zeta_bft::config::default_up_toml;
-use zeta_bft::inspect::receipts::Receipts;
-use zeta_bft::journal::{compact, scan};
-use zeta_bft::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
-use zeta_bft::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OperatorOrder, Record};
-use zeta_bft::protocol::roster::RosterStatement;
-use zeta_bft::protocol::statement::{Codec, Envelope, JournalHead, Receipt};
-use zeta_bft::protocol::types::{Digest, PersonaId, Rung, SessionIncarnation, SubjectName, Timestamp, WardenInstance};
-use zeta_bft::wire::{Proto, encode_envelope, v1};
+use zeta_bft_config::default_up_toml;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
+use zeta_bft_core::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OperatorOrder, Record};
+use zeta_bft_core::protocol::roster::RosterStatement;
+use zeta_bft_core::protocol::statement::{Codec, Envelope, JournalHead, Receipt};
+use zeta_bft_core::protocol::types::{
+    Digest, PersonaId, Rung, SessionIncarnation, SubjectName, Timestamp, WardenInstance,
+};
+use zeta_bft_core::wire::{Proto, encode_envelope};
+use zeta_bft_host::systemd::request::ActionRequest;
+use zeta_bft_journal::{compact, scan};
+use zeta_bft_net::v1;
+use zeta_bft_status::receipts::Receipts;
 
 pub type Seed = (&'static str, String, Vec<u8>);
 
@@ -160,7 +163,7 @@ fn journal_records() -> Vec<(u8, Vec<u8>)> {
 fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
     let (disk, mut journal) = empty();
     let mut receipts = Vec::new();
-    let write = |journal: &mut zeta_bft::journal::Journal<_>, encoded: &[u8]| {
+    let write = |journal: &mut zeta_bft_journal::Journal<_>, encoded: &[u8]| {
         let head = journal.head();
         journal.append(head.seq + 1, head.hash, encoded).expect("it follows");
         journal.sync().expect("a disk that does not fail");
@@ -192,8 +195,9 @@ pub(crate) fn good_files() -> Vec<(&'static str, Vec<u8>)> {
     let (journal, receipts) = repaired(false);
     let mut shown = Receipts::default();
     receipts.iter().for_each(|receipt| shown.insert(receipt.clone()));
-    let history: String =
-        shown.ended(0, u64::MAX, |_| true).map(|entry| serde_json::to_string(&entry).expect("a line") + "\n").collect();
+    let history: String = zeta_bft_status::receipts::ended_entries(&shown, 0, u64::MAX, |_| true)
+        .map(|entry| serde_json::to_string(&entry).expect("a line") + "\n")
+        .collect();
     let head = CompactedHead(JournalHead { seq: 7, ..JournalHead::default() });
     vec![
         ("journal", journal),
@@ -374,7 +378,7 @@ fn lines() -> Vec<Seed> {
     let published = serde_json::json!({
         "version": 1, "subject": "k3s", "boot": BOOT.to_string(), "taken_at": NOW.as_nanos(),
         "run": { "invocation": hex(2), "goes_on": true }, "journal": true,
-        "files": serde_json::to_value(zeta_bft::observe::k3s::FileFacts::default()).expect("facts"),
+        "files": serde_json::to_value(zeta_bft_k3s::FileFacts::default()).expect("facts"),
         "fatal": { "line": "panic: once", "run": hex(2) },
     });
 
@@ -392,9 +396,9 @@ fn lines() -> Vec<Seed> {
         hex(2)
     );
 
-    let order = Deed {
+    let order = ActionRequest {
         subject: SubjectName::new("otto/agent").expect("a subject"),
-        rung: 1,
+        step: zeta_bft_policy::steps::StepId::decode(1),
         run: RUN,
         class: FaultClass::Hang,
         policy: Digest([3; 32]),

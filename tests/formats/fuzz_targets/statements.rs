@@ -4,15 +4,16 @@ use super::Reader;
 use super::world::{key, sealed};
 use prost::Message as _;
 use std::fmt::Debug;
-use zeta_bft::protocol::evidence::TickState;
-use zeta_bft::protocol::record::{CompactedHead, Record};
-use zeta_bft::protocol::roster::{Roster, RosterStatement};
-use zeta_bft::protocol::signing::VerifyingKey;
-use zeta_bft::protocol::statement::{
+use zeta_bft_core::protocol::evidence::TickState;
+use zeta_bft_core::protocol::record::{CompactedHead, Record};
+use zeta_bft_core::protocol::roster::{Roster, RosterStatement};
+use zeta_bft_core::protocol::signing::VerifyingKey;
+use zeta_bft_core::protocol::statement::{
     Codec, EpisodeStatement, EquivocationProof, Heartbeat, OpenError, Receipt, Session, SessionRequest, Statement,
     Verified, Vote,
 };
-use zeta_bft::wire::{Proto, decode_envelope, encode_envelope, max_payload, v1};
+use zeta_bft_core::wire::{Proto, decode_envelope, encode_envelope, max_payload};
+use zeta_bft_net::v1;
 
 /// Fuzzes the envelope decoder.
 pub(crate) fn envelope(data: &[u8]) {
@@ -89,7 +90,7 @@ pub(crate) fn statement(data: &[u8]) {
         6 => {
             signed::<RosterStatement>(bytes);
             let Some(statement) = decoded::<RosterStatement>(bytes) else { return };
-            let digest = zeta_bft::protocol::types::Digest::of(bytes);
+            let digest = zeta_bft_core::protocol::types::Digest::sha256(bytes);
             if let Ok(roster) = Roster::new(statement, digest) {
                 let vendors = roster.vendors().len();
                 assert!(roster.f() >= 1 && vendors > 2 * roster.f() && roster.q() > roster.f() && roster.q() < vendors);

@@ -4,13 +4,12 @@
 use super::{Reader, is_plain};
 use std::sync::OnceLock;
 use std::time::Duration;
-use zeta_bft::config::patterns;
-use zeta_bft::config::settings::FaultPattern;
-use zeta_bft::harness::{
-    Classifier, Ended, Harness, Outcome, Probe, Tail, classify, plain, probed, resume_at, wants_probe,
+
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_harness::{
+    Classifier, FaultPattern, FinishedRun, Harness, ProcessEnd, StreamTail, VersionProbeResult, apply_probe_result,
+    classify, parse_resume_time, strip_controls, wants_probe,
 };
-use zeta_bft::protocol::evidence::{FaultClass, Reason};
-use zeta_bft::protocol::types::VendorId;
 
 const VENDORS: [&str; 4] = ["anthropic", "google-gemini", "openai", "xai-grok"];
 /// The fixed current time for this target, in Unix seconds: 2026-01-05, a Monday.
@@ -20,9 +19,7 @@ const FURTHEST: u64 = 35 * 24 * 3600;
 
 fn of_vendor(number: u8) -> &'static [FaultPattern] {
     static PATTERNS: OnceLock<Vec<Vec<FaultPattern>>> = OnceLock::new();
-    let all = PATTERNS.get_or_init(|| {
-        VENDORS.iter().map(|name| patterns::defaults(&VendorId::new(name).expect("a vendor"))).collect()
-    });
+    let all = PATTERNS.get_or_init(|| VENDORS.iter().map(|name| zeta_bft_harness::default_patterns(name)).collect());
     &all[usize::from(number) % all.len()]
 }
 
@@ -45,10 +42,10 @@ pub(crate) fn ticks(data: &[u8]) {
     let errors = data.u16();
 
     let ended = match how % 4 {
-        0 => Ended::Exited(i32::from(status)),
-        1 => Ended::Signalled(i32::from(status)),
-        2 => Ended::TimedOut,
-        _ => Ended::NotStarted,
+        0 => ProcessEnd::Exited(i32::from(status)),
+        1 => ProcessEnd::Signalled(i32::from(status)),
+        2 => ProcessEnd::TimedOut,
+        _ => ProcessEnd::NotStarted,
     };
     let now = jiff::Timestamp::from_second(NOW).expect("a time").to_zoned(zone(if vendor & 0x80 == 0 {
         "UTC"
@@ -59,16 +56,16 @@ pub(crate) fn ticks(data: &[u8]) {
     let stderr = tail(on_stderr);
     let stdout = tail(data.0);
     let duration = Duration::from_millis(100 * u64::from(tenths));
-    let tick = Outcome { ended, duration, stdout: &stdout, stderr: &stderr };
+    let tick = FinishedRun { ended, duration, stdout: &stdout, stderr: &stderr };
 
     let read = classify(tick, of_vendor(vendor), &now);
     assert_eq!(read, classify(tick, of_vendor(vendor), &now), "classification is deterministic");
     match read.fault {
-        None => assert!(ended == Ended::Exited(0) && read.reason == Reason::TickOk && read.resume_at.is_none()),
+        None => assert!(ended == ProcessEnd::Exited(0) && read.reason == Reason::TickOk && read.resume_at.is_none()),
         Some(FaultClass::Broken) => assert!(read.resume_at.is_none()),
         Some(FaultClass::Environment) => {
             assert!(
-                !matches!(ended, Ended::Signalled(_) | Ended::NotStarted),
+                !matches!(ended, ProcessEnd::Signalled(_) | ProcessEnd::NotStarted),
                 "the output of a killed program is ignored"
             );
             soon(read.resume_at);
@@ -78,9 +75,14 @@ pub(crate) fn ticks(data: &[u8]) {
 
     if wants_probe(tick, read) {
         assert_ne!(read.fault, Some(FaultClass::Environment));
-        for probe in [Probe::Starts, Probe::Fails, Probe::Late, Probe::read(tick)] {
-            let told = probed(read, probe);
-            assert!(probe != Probe::Fails || told.fault == Some(FaultClass::Broken));
+        for probe in [
+            VersionProbeResult::Starts,
+            VersionProbeResult::Fails,
+            VersionProbeResult::Late,
+            VersionProbeResult::read(tick),
+        ] {
+            let told = apply_probe_result(read, probe);
+            assert!(probe != VersionProbeResult::Fails || told.fault == Some(FaultClass::Broken));
         }
     }
 
@@ -95,36 +97,40 @@ pub(crate) fn ticks(data: &[u8]) {
     });
 
     assert_eq!(report, from_pieces);
-    assert_eq!(report.reading.fault.is_none(), report.reading.reason == Reason::TickOk);
-    assert!(report.reading.resume_at.is_none() || report.reading.fault == Some(FaultClass::Environment));
-    assert!(report.error_line.is_none_or(|line| report.reading.fault.is_some() && line.len() <= 3 * Tail::KEPT));
+    assert_eq!(report.classification.fault.is_none(), report.classification.reason == Reason::TickOk);
+    assert!(report.classification.resume_at.is_none() || report.classification.fault == Some(FaultClass::Environment));
+    assert!(
+        report
+            .error_line
+            .is_none_or(|line| report.classification.fault.is_some() && line.len() <= 3 * StreamTail::KEPT)
+    );
     assert!(report.usage.and_then(|usage| usage.cost_usd).is_none_or(|cost| cost.is_finite() && cost >= 0.0));
-    soon(report.reading.resume_at);
+    soon(report.classification.resume_at);
 
     for line in stdout.lines().iter().chain(&stderr.lines()) {
         assert!(is_plain(line) && !line.is_empty(), "{line:?}");
-        soon(resume_at(line, &now));
+        soon(parse_resume_time(line, &now));
     }
 }
 
-fn soon(resume_at: Option<u64>) {
-    let Some(at) = resume_at else { return };
+fn soon(parse_resume_time: Option<u64>) {
+    let Some(at) = parse_resume_time else { return };
     let wait = at.checked_sub(NOW.unsigned_abs());
     assert!(wait.is_some_and(|wait| wait <= FURTHEST), "{wait:?}");
 }
 
 /// Captures `bytes` in a `Tail`, and asserts that the result is the same whether they arrive at once or in pieces.
-fn tail(bytes: &[u8]) -> Tail {
-    let mut whole = Tail::new();
-    let mut pieces = Tail::new();
+fn tail(bytes: &[u8]) -> StreamTail {
+    let mut whole = StreamTail::new();
+    let mut pieces = StreamTail::new();
     whole.push(bytes);
     bytes.chunks(bytes.len() / 3 + 1).for_each(|piece| pieces.push(piece));
     assert_eq!((whole.total(), whole.lines()), (pieces.total(), pieces.lines()));
     assert_eq!(whole.total(), bytes.len() as u64);
-    assert!(whole.lines().iter().map(String::len).sum::<usize>() <= 3 * Tail::KEPT);
+    assert!(whole.lines().iter().map(String::len).sum::<usize>() <= 3 * StreamTail::KEPT);
     let text = String::from_utf8_lossy(bytes);
-    let once = plain(&text);
+    let once = strip_controls(&text);
     assert!(once.len() <= text.len() && once.lines().all(|line| line.split('\r').all(is_plain)));
-    assert_eq!(plain(&once), once, "sanitising again changes nothing");
+    assert_eq!(strip_controls(&once), once, "sanitising again changes nothing");
     whole
 }

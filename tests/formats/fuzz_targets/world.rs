@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
-use zeta_bft::protocol::roster::{Member, Roster, RosterStatement};
-use zeta_bft::protocol::signing::SigningKey;
-use zeta_bft::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, Envelope, EpisodeStatement, EquivocationProof, Header, Heartbeat,
-    JournalHead, Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote,
+use zeta_bft_core::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::roster::{Member, Roster, RosterStatement};
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::statement::{
+    ActionCertificate, ActionKind, ActionOutcome, Envelope, EpisodeStatement, EquivocationProof, Header, Heartbeat,
+    JournalHead, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote, VoteChoice,
 };
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::types::{
     BootId, ClusterId, Digest, EpisodeId, Incarnation, InvocationId, NodeId, Nonce, PersonaId, Round, Rung,
     SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId, WardenInstance,
 };
-use zeta_bft::wire::Proto;
+use zeta_bft_core::wire::Proto;
 
 pub(crate) const PERSONAS: [(&str, &str); 3] = [("lior", "google-gemini"), ("otto", "anthropic"), ("vera", "openai")];
 /// The unit invocation that the repair targets.
@@ -28,7 +28,7 @@ pub(crate) fn key(of: &str) -> &'static SigningKey {
     static KEYS: LazyLock<BTreeMap<String, SigningKey>> = LazyLock::new(|| {
         let personas = PERSONAS.iter().flat_map(|(name, _)| [(*name).to_owned(), format!("{name}'s session")]);
         let all = personas.chain(["warden", "operator", "mallory"].map(str::to_owned));
-        all.map(|of| (of.clone(), SigningKey::from_seed(&Digest::of(of.as_bytes()).0))).collect()
+        all.map(|of| (of.clone(), SigningKey::from_seed(&Digest::sha256(of.as_bytes()).0))).collect()
     });
     &KEYS[of]
 }
@@ -38,7 +38,7 @@ pub(crate) fn session_key(of: &str) -> &'static SigningKey {
 }
 
 /// Signs arbitrary bytes as a statement.
-pub(crate) fn sealed(domain: zeta_bft::protocol::signing::Domain, payload: &[u8], key: &SigningKey) -> Envelope {
+pub(crate) fn sealed(domain: zeta_bft_core::protocol::signing::Domain, payload: &[u8], key: &SigningKey) -> Envelope {
     Envelope { domain, payload: payload.into(), signature: key.sign(domain, payload), key: key.public() }
 }
 
@@ -149,7 +149,7 @@ fn attestation() -> Attestation {
         incarnation: RUN,
         verdict: Verdict::Down,
         class: Some(FaultClass::Crash),
-        evidence: Evidence::Hard,
+        evidence: EvidenceStrength::Hard,
         reason: Reason::Killed,
         observation: Digest::default(),
         observed_at: at() - Duration::from_millis(3),
@@ -169,7 +169,7 @@ pub(crate) fn vote(of: &str, round: u32) -> Vote {
         incarnation: RUN,
         rung: episode.rung,
         class: FaultClass::Crash,
-        choice: Choice::Approve,
+        choice: VoteChoice::Approve,
         challenge: None,
         attestation: attestation(),
     }
@@ -223,7 +223,7 @@ pub(crate) fn outcome(intent: &Receipt, head: JournalHead) -> Receipt {
         seq: head.seq + 1,
         previous: head.hash,
         kind: ReceiptKind::Outcome,
-        outcome: Some(Outcome::Ok),
+        outcome: Some(ActionOutcome::Ok),
         after: Some(Incarnation { invocation: InvocationId([3; 16]), ..RUN }),
         certificate: None,
         intent: Some(intent.seq),

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use targets::mutation::{Dice, in_form};
 use testkit::repository;
-use zeta_bft::protocol::statement::{Codec as _, Receipt};
-use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::statement::{Codec as _, Receipt};
+use zeta_bft_core::wire::Proto;
 
 /// The maximum total size of the corpora, in bytes.
 const SIZE: u64 = 1 << 20;

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft::config::patterns;
-use zeta_bft::harness::{Classifier, Ended, Harness, Outcome, Probe, Reading, Report, Tail};
-use zeta_bft::observe::ticks;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::types::VendorId;
+
+use zeta_bft_harness::{
+    Classifier, FinishedRun, Harness, ProcessEnd, StreamTail, TickClassification, TickReport, VersionProbeResult,
+};
+
+use zeta_bft_core::protocol::evidence::FaultClass;
 
 /// SIGSEGV. The classification does not depend on which signal it is.
 const A_SIGNAL: i32 = 11;
@@ -33,22 +34,22 @@ struct Recording {
 }
 
 impl Recording {
-    fn look<T>(&self, look: impl FnOnce(Outcome<'_>) -> T) -> T {
+    fn look<T>(&self, look: impl FnOnce(FinishedRun<'_>) -> T) -> T {
         let tail = |text: &str| {
-            let mut tail = Tail::new();
+            let mut tail = StreamTail::new();
             tail.push(text.as_bytes());
             tail
         };
         let ended = match self.ended.as_str() {
-            "exited" => Ended::Exited(self.exit.expect("an exit status")),
-            "signalled" => Ended::Signalled(A_SIGNAL),
-            "timed_out" => Ended::TimedOut,
-            "not_started" => Ended::NotStarted,
+            "exited" => ProcessEnd::Exited(self.exit.expect("an exit status")),
+            "signalled" => ProcessEnd::Signalled(A_SIGNAL),
+            "timed_out" => ProcessEnd::TimedOut,
+            "not_started" => ProcessEnd::NotStarted,
             other => panic!("ended = {other:?}"),
         };
         let stdout = tail(&self.stdout);
         let stderr = tail(&self.stderr);
-        look(Outcome { ended, duration: Duration::from_millis(self.duration_ms), stdout: &stdout, stderr: &stderr })
+        look(FinishedRun { ended, duration: Duration::from_millis(self.duration_ms), stdout: &stdout, stderr: &stderr })
     }
 }
 
@@ -62,9 +63,9 @@ struct Cli {
 impl Cli {
     /// Classifies the recorded output called `name`. `harness` says which vendor CLI produced it; `None` treats it as
     /// the output of a script that calls the CLI.
-    fn report(&self, name: &str, harness: Option<Harness>) -> Report {
+    fn report(&self, name: &str, harness: Option<Harness>) -> TickReport {
         let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
-        let patterns = patterns::defaults(&VendorId::new(self.harness.vendor()).unwrap());
+        let patterns = zeta_bft_harness::default_patterns(self.harness.vendor());
         let recording = &self.recordings[name];
         let command = if harness.is_some() { &recording.argv[..] } else { &[] };
         let classifier = Classifier::new(harness, command, self.harness.vendor(), &patterns);
@@ -74,18 +75,22 @@ impl Cli {
         recording.look(|tick| classifier.classify(&capture, tick.ended, tick.duration, &now))
     }
 
-    fn reading(&self, name: &str) -> Reading {
+    fn reading(&self, name: &str) -> TickClassification {
         let probe = self.recordings.get(&format!("{name}_version")).unwrap_or(&self.recordings["version"]);
         self.recordings[name].look(|tick| {
-            let reading = self.report(name, Some(self.harness)).reading;
-            if ticks::wants_probe(tick, reading) { ticks::probed(reading, probe.look(Probe::read)) } else { reading }
+            let reading = self.report(name, Some(self.harness)).classification;
+            if zeta_bft_harness::wants_probe(tick, reading) {
+                zeta_bft_harness::apply_probe_result(reading, probe.look(VersionProbeResult::read))
+            } else {
+                reading
+            }
         })
     }
 
     /// The classification in the format of `expected.toml`.
     fn says(&self, name: &str) -> String {
         if name.ends_with("version") {
-            return self.recordings[name].look(Probe::read).as_str().to_owned();
+            return self.recordings[name].look(VersionProbeResult::read).as_str().to_owned();
         }
         let reading = self.reading(name);
         reading.fault.map_or_else(|| "good".to_owned(), |class| format!("{class} {}", reading.reason))
@@ -155,7 +160,8 @@ fn a_script_that_calls_a_cli_is_classified_like_the_cli() {
         // Skip the recordings in which the CLI's executable is an empty file. It then prints nothing, but so may a
         // healthy script. Only asking the CLI for its version can tell them apart.
         for name in cli.recordings.keys().filter(|name| !name.starts_with("damaged_empty")) {
-            let [script, direct] = [None, Some(cli.harness)].map(|harness| cli.report(name, harness).reading.reason);
+            let [script, direct] =
+                [None, Some(cli.harness)].map(|harness| cli.report(name, harness).classification.reason);
             assert_eq!(script, direct, "{} {name}", cli.name);
         }
     }

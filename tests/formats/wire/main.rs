@@ -9,16 +9,18 @@ mod metrics;
 use maker::Maker;
 use proptest::prelude::*;
 use std::fmt::Debug;
-use zeta_bft::protocol::evidence::{Attestation, FaultClass, TickState};
-use zeta_bft::protocol::record::{CompactedHead, Record};
-use zeta_bft::protocol::roster::RosterStatement;
-use zeta_bft::protocol::signing::Domain;
-use zeta_bft::protocol::statement::{
-    ActionCertificate, Choice, Codec, DecodeError, Envelope, EpisodeStatement, EquivocationProof, Head, Header,
-    Heartbeat, JournalHead, Receipt, Session, SessionRequest, Vote,
+use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, TickState};
+use zeta_bft_core::protocol::record::{CompactedHead, Record};
+use zeta_bft_core::protocol::roster::RosterStatement;
+use zeta_bft_core::protocol::signing::Domain;
+use zeta_bft_core::protocol::statement::{
+    ActionCertificate, Codec, DecodeError, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat,
+    JournalHead, Receipt, Session, SessionRequest, Vote, VoteChoice,
 };
-use zeta_bft::protocol::types::{ClusterId, NodeId, Nonce, PersonaId, SubjectName};
-use zeta_bft::wire::{self, Proto, v1};
+use zeta_bft_core::protocol::types::{ClusterId, NodeId, Nonce, PersonaId, SubjectName};
+use zeta_bft_core::wire;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_net::v1;
 
 fn survives<T: PartialEq + Debug>(statement: &T)
 where
@@ -150,7 +152,7 @@ fn each_decoding_error_names_the_invalid_field() {
 #[test]
 fn an_approval_for_a_fault_that_is_never_repaired_is_malformed() {
     for class in [FaultClass::Environment, FaultClass::Operator, FaultClass::Unknown] {
-        let vote = Vote { class, choice: Choice::Approve, ..Maker(11).vote() };
+        let vote = Vote { class, choice: VoteChoice::Approve, ..Maker(11).vote() };
         let bytes = Proto.encode(&vote);
         assert_eq!(<Proto as Codec<Vote>>::decode(&Proto, &bytes), Err(DecodeError::OutOfRange("fault_class")));
     }
@@ -187,8 +189,8 @@ fn a_receipt_with_the_largest_certificate_fits_its_envelope() {
     let mut largest = |domain| Envelope { payload: vec![1; wire::max_payload(domain)].into(), ..make.envelope(domain) };
     let certificate = ActionCertificate {
         episode: largest(Domain::Episode),
-        votes: vec![largest(Domain::Vote); wire::MAX_GUARDIANS],
-        sessions: vec![largest(Domain::Session); wire::MAX_GUARDIANS],
+        votes: vec![largest(Domain::Vote); wire::MAX_AGENTS],
+        sessions: vec![largest(Domain::Session); wire::MAX_AGENTS],
     };
     let detail = "ü".repeat(Receipt::MAX_DETAIL);
     let receipt = Receipt { certificate: Some(certificate), detail, ..Maker(15).receipt() };

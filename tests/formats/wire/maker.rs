@@ -1,15 +1,17 @@
 //! Generates arbitrary statements for the wire format tests.
 
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, TickEnd, TickState, Verdict};
-use zeta_bft::protocol::record::{Forgiveness, LedgerEntry, OperatorOrder, Record};
-use zeta_bft::protocol::roster::{Member, RosterStatement};
-use zeta_bft::protocol::signing::Domain;
-use zeta_bft::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat,
-    JournalHead, Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote,
+use zeta_bft_core::protocol::evidence::{
+    Attestation, EvidenceStrength, FaultClass, Reason, TickEnd, TickState, Verdict,
 };
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::record::{Forgiveness, LedgerEntry, OperatorOrder, Record};
+use zeta_bft_core::protocol::roster::{Member, RosterStatement};
+use zeta_bft_core::protocol::signing::Domain;
+use zeta_bft_core::protocol::statement::{
+    ActionCertificate, ActionKind, ActionOutcome, Envelope, EpisodeStatement, EquivocationProof, Head, Header,
+    Heartbeat, JournalHead, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote, VoteChoice,
+};
+use zeta_bft_core::protocol::types::{
     BootId, ClusterId, Digest, EpisodeId, Incarnation, InvocationId, NodeId, Nonce, PersonaId, PublicKey, Round, Rung,
     SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId, WardenInstance,
 };
@@ -115,7 +117,7 @@ impl Maker {
             incarnation: self.incarnation(),
             verdict,
             class: if verdict == Verdict::Down { Some(class) } else { self.maybe(|_| class) },
-            evidence: self.pick(Evidence::ALL),
+            evidence: self.pick(EvidenceStrength::ALL),
             reason: self.pick(Reason::ALL),
             observation: self.digest(),
             observed_at: self.time(),
@@ -191,7 +193,7 @@ impl Maker {
             incarnation: self.incarnation(),
             rung: Rung(self.u32()),
             class: self.pick(&[FaultClass::Crash, FaultClass::Hang, FaultClass::Broken]),
-            choice: self.pick(Choice::ALL),
+            choice: self.pick(VoteChoice::ALL),
             challenge: self.maybe(Self::nonce),
             attestation: self.attestation(),
         }
@@ -213,7 +215,7 @@ impl Maker {
             class: self.pick(FaultClass::ALL),
             before: self.incarnation(),
             after: self.maybe(Self::incarnation),
-            outcome: self.maybe(|m| m.pick(Outcome::ALL)),
+            outcome: self.maybe(|m| m.pick(ActionOutcome::ALL)),
             detail: self.text(),
             certificate: self.maybe(|m| ActionCertificate {
                 episode: m.envelope(Domain::Episode),

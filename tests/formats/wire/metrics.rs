@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_agent::metrics::AgentMetrics;
-use zeta_bft_core::compat::warden::WardenEvent;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
+use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::exposition::ExpositionFormat;
+use zeta_bft_net::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_warden::metrics::WardenMetrics;
 use zeta_bft_wrapper::WrapperMetrics;
 
@@ -115,9 +116,8 @@ fn otto() -> SubjectName {
 
 #[test]
 fn every_warden_metric_exists_from_the_start() {
-    let scrape = Scrape::read(
-        &WardenMetrics::new(&policy().into(), &personas(), true).exposition().render(ExpositionFormat::Text),
-    );
+    let scrape =
+        Scrape::read(&WardenMetrics::new(&policy(), &personas(), true).exposition().render(ExpositionFormat::Text));
     for (name, kind) in [
         ("zeta_bft_subject_state", "gauge"),
         ("zeta_bft_verdict", "gauge"),
@@ -201,20 +201,20 @@ fn a_new_agent_reports_unknown_for_every_subject() {
 
 #[test]
 fn warden_events_and_status_views_update_the_metrics() {
-    let metrics = WardenMetrics::new(&policy().into(), &personas(), true);
-    metrics.on_event(&WardenEvent::Repaired {
+    let metrics = WardenMetrics::new(&policy(), &personas(), true);
+    metrics.record_event(&WardenEvent::Repaired {
         subject: otto(),
         action: ActionKind::Restart,
         outcome: ActionOutcome::Ok,
         took: Duration::from_millis(30),
         detection: Duration::from_millis(4),
     });
-    metrics.on_event(&WardenEvent::StateChanged {
+    metrics.record_event(&WardenEvent::StateChanged {
         subject: otto(),
         from: StateName::Healthy,
         to: StateName::Suspect,
         episode: EpisodeId(1),
-        reason: "down",
+        reason: StateReason::Down,
     });
     let scrape = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     assert_eq!(scrape.value(r#"zeta_bft_repairs_total{subject="otto",action="restart",result="ok"}"#), 1.0);
@@ -223,7 +223,7 @@ fn warden_events_and_status_views_update_the_metrics() {
     assert_eq!(scrape.value(r#"zeta_bft_subject_state{subject="otto",state="healthy"}"#), 0.0);
 
     let verdict = VerdictView { verdict: "DOWN".into(), ..VerdictView::default() };
-    metrics.set_view(&QuorumView {
+    metrics.set_view_gauges(&QuorumView {
         vendors_live: 3,
         threshold: 2,
         holds: vec![HoldView { subject: Some("otto".into()), ..HoldView::default() }],
@@ -250,12 +250,16 @@ fn warden_events_and_status_views_update_the_metrics() {
 
 #[test]
 fn an_unknown_subject_or_reason_creates_no_new_metric_series() {
-    let metrics = WardenMetrics::new(&policy().into(), &personas(), true);
+    let metrics = WardenMetrics::new(&policy(), &personas(), true);
     let before = metrics.exposition().render(ExpositionFormat::Text).lines().count();
     let stranger = SubjectName::new("stranger").unwrap();
-    metrics.on_event(&WardenEvent::Refused { subject: stranger.clone(), reason: "another" });
-    metrics.on_event(&WardenEvent::VoteCounted { subject: stranger, persona: personas()[0].clone(), kind: "APPROVE" });
-    metrics.on_event(&WardenEvent::Equivocated { persona: PersonaId::new("mallory").unwrap() });
+    metrics.record_event(&WardenEvent::Refused { subject: stranger.clone(), reason: "another" });
+    metrics.record_event(&WardenEvent::VoteCounted {
+        subject: stranger,
+        persona: personas()[0].clone(),
+        kind: "APPROVE",
+    });
+    metrics.record_event(&WardenEvent::Equivocated { persona: PersonaId::new("mallory").unwrap() });
     metrics.on_page("something new");
     let text = metrics.exposition().render(ExpositionFormat::Text);
     assert_eq!(text.lines().count(), before);
@@ -291,7 +295,7 @@ fn the_warden_and_agents_export_whether_personas_share_a_user() {
     for isolation in [true, false] {
         let line = format!("\nzeta_bft_isolation {}\n", u8::from(isolation));
         for text in [
-            WardenMetrics::new(&policy().into(), &personas(), isolation).exposition().render(ExpositionFormat::Text),
+            WardenMetrics::new(&policy(), &personas(), isolation).exposition().render(ExpositionFormat::Text),
             AgentMetrics::new(&policy(), &personas(), isolation).exposition().render(ExpositionFormat::Text),
         ] {
             assert!(text.contains(&line) && text.contains("# HELP zeta_bft_isolation 1 if"), "{text}");

@@ -14,14 +14,14 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
-use zeta_bft::backend::process::protocol::{Answer, Request};
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::journal;
-use zeta_bft::protocol::evidence::UnitState;
-use zeta_bft::protocol::record::Record;
-use zeta_bft::protocol::statement::{Codec as _, Receipt, ReceiptKind};
-use zeta_bft::wire::Proto;
+use zeta_bft_backend::process::protocol::{UpAnswer, UpRequest};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+
+use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::record::Record;
+use zeta_bft_core::protocol::statement::{Codec as _, Receipt, ReceiptKind};
+use zeta_bft_core::wire::Proto;
 
 /// The timeout for any wait whose duration is not under test.
 pub const PATIENCE: Duration = Duration::from_secs(40);
@@ -192,7 +192,7 @@ impl Node {
 
     /// Every record of the journal's file.
     pub fn journal(&self) -> Vec<Record> {
-        let scan = journal::scan(&std::fs::read(self.paths.journal()).unwrap());
+        let scan = zeta_bft_journal::scan(&std::fs::read(self.paths.journal()).unwrap());
         assert!(scan.damage.is_none(), "{:?}", scan.damage);
         scan.records.iter().map(|stored| Proto.decode(&stored.encoded).unwrap()).collect()
     }
@@ -235,12 +235,12 @@ impl Node {
     /// Reads a unit's state from the socket of `zeta-bft up`. This is faster than running a command.
     pub fn unit(&self, name: &str) -> UnitState {
         let mut stream = BufReader::new(UnixStream::connect(self.paths.pid1_socket()).unwrap());
-        let request = Request::Read { subject: name.into() };
+        let request = UpRequest::Read { subject: name.into() };
         writeln!(stream.get_mut(), "{}", serde_json::to_string(&request).unwrap()).unwrap();
         let mut line = String::new();
         stream.read_line(&mut line).unwrap();
         match serde_json::from_str(&line).unwrap() {
-            Answer::Unit(report) => report.read().unwrap().1,
+            UpAnswer::Unit(report) => report.read().unwrap().1,
             other => panic!("unexpected answer about {name}: {other:?}"),
         }
     }

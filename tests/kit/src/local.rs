@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use zeta_bft::config::paths::Paths;
+use zeta_bft_host::paths::Paths;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 

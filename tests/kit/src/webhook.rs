@@ -5,8 +5,8 @@ use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 #[derive(Clone, Debug)]
 pub struct Request {

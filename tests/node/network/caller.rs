@@ -5,14 +5,13 @@ use crate::committee::Committee;
 use crate::net;
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
-use zeta_bft::grpc::tls::issue::{Authority, Validity};
-use zeta_bft::grpc::tls::{Identity, Place, Wanted};
-use zeta_bft::keys;
-use zeta_bft::protocol::signing::SigningKey;
-use zeta_bft::protocol::types::{ClusterId, NodeId, PersonaId};
-use zeta_bft::wire::v1;
-use zeta_bft::wire::v1::peer_message::Message as Kind;
-use zeta_bft::wire::v1::peer_service_client::PeerServiceClient;
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
+use zeta_bft_net::grpc::tls::issue::{CertificateAuthority, Validity};
+use zeta_bft_net::grpc::tls::{ExpectedServer, TlsIdentity, TlsPaths};
+use zeta_bft_net::v1::peer_message::Message as Kind;
+use zeta_bft_net::v1::peer_service_client::PeerServiceClient;
+use zeta_bft_net::{keys, v1};
 
 /// The agent to connect to. An agent accepts connections only from peers whose names sort before its own, so vera,
 /// whose name sorts last, accepts every peer.
@@ -35,7 +34,7 @@ impl<'a> Caller<'a> {
     pub fn certificate(&self, ca: &SigningKey, validity: Validity) -> String {
         let cluster = ClusterId::new("test").unwrap();
         let node = NodeId::new("test").unwrap();
-        Authority::new(ca, &cluster, &node).agent(&self.persona, self.key.public(), validity).unwrap()
+        CertificateAuthority::new(ca, &cluster, &node).agent(&self.persona, self.key.public(), validity).unwrap()
     }
 
     /// Connects with `certificate` and claims to be `as_whom`. Returns the persona that answers, or the error.
@@ -45,9 +44,9 @@ impl<'a> Caller<'a> {
         for (from, to) in [(self.committee.paths.tls_ca(), "ca.crt"), (self.committee.paths.roster(), "roster")] {
             std::fs::copy(from, directory.path().join(to)).unwrap();
         }
-        let identity = Identity::new(Place::of_inspector(directory.path()), &self.key).unwrap();
+        let identity = TlsIdentity::new(TlsPaths::for_inspector(directory.path()), &self.key).unwrap();
         let greeting = async {
-            let wanted = Wanted::Agent(PersonaId::new(CALLED).unwrap());
+            let wanted = ExpectedServer::Agent(PersonaId::new(CALLED).unwrap());
             let (channel, _) = identity.connect(net::found(CALLED), wanted).await.map_err(|error| error.to_string())?;
             let (say, said) = tokio::sync::mpsc::channel(1);
             let hello = Kind::Hello(v1::Hello { persona: as_whom.into() });

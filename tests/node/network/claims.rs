@@ -4,10 +4,10 @@ use crate::caller::Caller;
 use crate::committee::Committee;
 use crate::net::PERSONAS;
 use std::time::Duration;
-use zeta_bft::grpc::tls::issue::{LEAF_LIFE, Validity};
-use zeta_bft::grpc::tls::{Material, Place};
-use zeta_bft::keys;
-use zeta_bft::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_net::grpc::tls::issue::{LEAF_LIFE, Validity};
+use zeta_bft_net::grpc::tls::{TlsMaterial, TlsPaths};
+use zeta_bft_net::keys;
 
 pub type Show = fn(&Committee);
 
@@ -160,8 +160,8 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
     }
     let made = committee.command(&["certify", "--days", "200"]);
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let place = Place::of_agent(&committee.paths, &PersonaId::new("vera").unwrap());
-    let end_of_new = Material::read(&place).unwrap().own_end();
+    let place = TlsPaths::for_agent(&committee.paths, &PersonaId::new("vera").unwrap());
+    let end_of_new = TlsMaterial::read(&place).unwrap().own_end();
     let so_far = committee.connections_logged();
     committee.until("every agent has read its new one", || {
         // Accept a range of expiry times, because issuing the three certificates can take up to two seconds.

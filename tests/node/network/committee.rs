@@ -9,12 +9,12 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use tokio::runtime::Runtime;
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::grpc::client::connect;
-use zeta_bft::protocol::types::PersonaId;
-use zeta_bft::wire::v1;
-use zeta_bft::wire::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::v1;
+use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 
 /// How long `Committee::until` waits for a condition.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ impl Committee {
     pub fn all_is_well(&self) {
         self.until("everything is healthy, and all see each other", || {
             let healthy = |view: v1::QuorumView| {
-                view.vendors_live == 3 && view.subjects.iter().all(|subject| subject.state == "healthy")
+                view.vendors_live == 3 && view.subjects.iter().all(|subject| &*subject.state == "healthy")
             };
             self.view().is_some_and(healthy) && PERSONAS.iter().all(|persona| self.hears(persona).len() == 2)
         });

@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {

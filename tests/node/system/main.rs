@@ -72,9 +72,9 @@ fn trial(release: Release, prefix: &str, (name, test): cases::Test) -> Trial {
 
     Trial::test(name.clone(), move || {
         let _running = admission::wait_for_turn(demand);
-        let started = zeta_bft::clock::now();
+        let started = zeta_bft_host::clock::now();
         let result = run(release, test);
-        println!("{name} took {} s", zeta_bft::clock::now().saturating_since(started).as_secs());
+        println!("{name} took {} s", zeta_bft_host::clock::now().saturating_since(started).as_secs());
         result
     })
 }

@@ -11,26 +11,26 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::config::{self, Settings};
-use zeta_bft::grpc::MAX_MESSAGE;
-use zeta_bft::grpc::client::connect;
-use zeta_bft::keys;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::roster::Roster;
-use zeta_bft::protocol::session::{VerifiedSession, verify_session};
-use zeta_bft::protocol::signing::{Domain, SigningKey, VerifyingKey};
-use zeta_bft::protocol::statement::{
-    Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, SessionRequest, Statement, Vote,
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::session::{VerifiedSession, verify_session};
+use zeta_bft_core::protocol::signing::{Domain, SigningKey, VerifyingKey};
+use zeta_bft_core::protocol::statement::{
+    Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, SessionRequest, Statement, Vote, VoteChoice,
 };
-use zeta_bft::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
-use zeta_bft::up::parent::watch_parent;
-use zeta_bft::wire::v1::peer_message::Message as PeerKind;
-use zeta_bft::wire::v1::peer_service_client::PeerServiceClient;
-use zeta_bft::wire::v1::submit_request::Submission;
-use zeta_bft::wire::v1::warden_service_client::WardenServiceClient;
-use zeta_bft::wire::{Proto, v1};
+use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::wire::Proto;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::v1::peer_message::Message as PeerKind;
+use zeta_bft_net::v1::peer_service_client::PeerServiceClient;
+use zeta_bft_net::v1::submit_request::Submission;
+use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
+use zeta_bft_net::{keys, v1};
+use zeta_bft_up::parent::watch_parent;
 
 const AGAIN: Duration = Duration::from_millis(50);
 const VOTES_EVERY: Duration = Duration::from_millis(100);
@@ -68,8 +68,8 @@ pub fn run(dir: &Path, parent: u32) -> ExitCode {
 
 async fn act(dir: &Path) {
     let paths = Paths::below(dir);
-    let settings = config::load(&paths).unwrap();
-    let roster = config::roster::load(&paths.roster(), &Proto).unwrap();
+    let settings = zeta_bft_config::load(&paths).unwrap();
+    let roster = zeta_bft_config::roster::load(&paths.roster(), &Proto).unwrap();
     let me = PersonaId::new(ACTOR).unwrap();
     let (tell, mut news) = mpsc::channel(1024);
     let key = keys::generate();
@@ -391,7 +391,7 @@ impl Actor {
 
     fn seal<T: Statement>(&self, statement: &T) -> Envelope
     where
-        Proto: zeta_bft::protocol::statement::Codec<T>,
+        Proto: zeta_bft_core::protocol::statement::Codec<T>,
     {
         Envelope::seal(statement, &self.key, &Proto)
     }
@@ -440,7 +440,7 @@ impl Actor {
         let episode = self.episodes.get(subject).or_else(|| self.episodes.values().next()).cloned()?;
         let episode = EpisodeStatement { subject: subject.clone(), ..episode };
         let class = if twist == Twist::NotVotable { FaultClass::Environment } else { class };
-        let mut vote = words::vote(self.header(), &episode, class, Choice::Approve);
+        let mut vote = words::vote(self.header(), &episode, class, VoteChoice::Approve);
         twisted(&mut vote, twist, self.first_vote.as_ref());
         let mut envelope = self.seal(&vote);
         if twist == Twist::ForgedSignature {

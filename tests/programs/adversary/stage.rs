@@ -8,17 +8,18 @@ use std::time::Duration;
 use testkit::process::kill;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
-use zeta_bft::backend::process::ProcessBackend;
-use zeta_bft::backend::{Backend as _, BackendEvent};
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::grpc::client::connect;
-use zeta_bft::journal;
-use zeta_bft::protocol::record::Record;
-use zeta_bft::protocol::statement::{Codec, Receipt, ReceiptKind};
-use zeta_bft::protocol::types::SubjectName;
-use zeta_bft::wire::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft::wire::{Proto, v1};
+use zeta_bft_backend::process::ProcessBackend;
+use zeta_bft_backend::{Backend as _, BackendEvent};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::connect;
+
+use zeta_bft_core::protocol::record::Record;
+use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind};
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_net::v1;
+use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 
 /// The timeout for any wait.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -63,7 +64,7 @@ impl Stage {
     }
 
     pub async fn state(&self, name: &str) -> String {
-        self.subject(name).await.state
+        self.subject(name).await.state.to_string()
     }
 
     /// Waits until every subject is healthy and all vendors are live.
@@ -72,7 +73,7 @@ impl Stage {
         let well = until_or_not(async || {
             last = self.view().await;
             last.as_ref().is_some_and(|view| {
-                view.vendors_live == 3 && view.subjects.iter().all(|subject| subject.state == "healthy")
+                view.vendors_live == 3 && view.subjects.iter().all(|subject| &*subject.state == "healthy")
             })
         });
         let well = well.await;
@@ -160,8 +161,9 @@ impl Stage {
 
     /// The number of repairs started, counted by their INTENT records in the journal.
     pub fn intents(&self) -> usize {
-        let scan = journal::scan(&std::fs::read(self.paths.journal()).unwrap());
-        let is_intent = |stored: &journal::StoredRecord| match Codec::<Record>::decode(&Proto, &stored.encoded) {
+        let scan = zeta_bft_journal::scan(&std::fs::read(self.paths.journal()).unwrap());
+        let is_intent = |stored: &zeta_bft_journal::StoredRecord| match Codec::<Record>::decode(&Proto, &stored.encoded)
+        {
             Ok(Record::Receipt(receipt)) => {
                 Codec::<Receipt>::decode(&Proto, &receipt.payload).unwrap().kind == ReceiptKind::Intent
             }
@@ -172,7 +174,7 @@ impl Stage {
 
     /// The journal's size, without its preallocated space.
     pub fn journal_len(&self) -> u64 {
-        let scan = journal::scan(&std::fs::read(self.paths.journal()).unwrap());
+        let scan = zeta_bft_journal::scan(&std::fs::read(self.paths.journal()).unwrap());
         assert_eq!(scan.damage, None);
         scan.end
     }

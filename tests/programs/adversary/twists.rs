@@ -3,8 +3,8 @@
 use crate::control::Twist;
 use std::time::Duration;
 use testkit::protocol::words::attest;
-use zeta_bft::protocol::statement::Vote;
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::statement::Vote;
+use zeta_bft_core::protocol::types::{
     BootId, ClusterId, Incarnation, InvocationId, NodeId, Nonce, PersonaId, SessionIncarnation,
 };
 

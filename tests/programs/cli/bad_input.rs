@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use testkit::process::kill;
-use zeta_bft::clock;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::config::roster;
-use zeta_bft::keys;
-use zeta_bft::protocol::roster::RosterStatement;
-use zeta_bft::protocol::statement::{Codec, Envelope};
-use zeta_bft::protocol::types::{PersonaId, PublicKey};
-use zeta_bft::wire::{Proto, encode_envelope};
+use zeta_bft_config::roster;
+use zeta_bft_core::protocol::roster::RosterStatement;
+use zeta_bft_core::protocol::statement::{Codec, Envelope};
+use zeta_bft_core::protocol::types::{PersonaId, PublicKey};
+use zeta_bft_core::wire::{Proto, encode_envelope};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::keys;
 
 const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
@@ -140,7 +140,7 @@ impl TestDir {
     /// Applies an invalid `change` to the roster, and signs it with the operator's key.
     fn sign_roster(&self, change: impl FnOnce(&mut RosterStatement)) {
         let key = keys::load(&self.paths.operator_key()).unwrap();
-        let envelope = roster::read(&self.paths.roster()).unwrap();
+        let envelope = roster::read_envelope(&self.paths.roster()).unwrap();
         let mut statement = Codec::<RosterStatement>::decode(&Proto, &envelope.payload).unwrap();
         change(&mut statement);
         let signed = Envelope::seal(&statement, &key, &Proto);

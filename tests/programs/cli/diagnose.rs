@@ -176,7 +176,7 @@ fn a_change_of_version_is_named_before_the_cause() {
 #[test]
 fn input_that_is_not_a_k3s_log_gets_a_warning_or_an_error() {
     for (input, code, message) in
-        [(&b"-- No entries --\n"[..], 0, "warning: the input has no line"), (b"\xff\xfex\0", 1, "UTF-16")]
+        [(&b"-- No entries --\n"[..], 0, "warning: the input has no line"), (b"\x1f\x8b\x08\0", 0, "as plain text")]
     {
         let output = run("--role server --state failed", input);
         assert_eq!(output.status.code(), Some(code));

@@ -70,7 +70,7 @@ fn a_repair_step_uses_an_edited_config_even_if_the_compiled_policy_cannot_be_sav
     fs::create_dir(node.at("state/root-policy.json")).unwrap();
     node.configure("second");
     assert!(node.run(program(), &["save-config"]).stderr.starts_with(b"warning: cannot write "));
-    assert_eq!([node.step(&root_program()), node.step(program())], ["second\n"; 2]);
+    assert_eq!(node.step(&root_program()), "second\n");
 }
 
 #[test]
@@ -111,4 +111,38 @@ fn a_last_valid_configuration_of_16_mib_reaches_the_root_program_and_a_larger_on
     assert!(refusal.contains("larger than 16777216 bytes"), "{refusal}");
     fs::write(node.at("etc/conf.d/typo.toml"), "moed = 1").unwrap();
     assert_eq!(node.step(&root_program()), "first\n");
+}
+
+#[test]
+fn a_step_succeeds_even_if_its_output_cannot_be_saved() {
+    let node = Node::new();
+    let output = node.at("run/rung/tunnel-0");
+    node.step(&root_program());
+    assert_eq!(fs::read_to_string(&output).unwrap(), "first\n");
+
+    // As on a full disk, the temporary file cannot be created.
+    fs::create_dir(output.with_extension("new")).unwrap();
+    assert_eq!(node.step(&root_program()), "first\n");
+    assert!(!output.exists(), "the previous output is gone");
+}
+
+#[test]
+fn a_step_that_fails_to_start_leaves_no_output_from_its_previous_run() {
+    let node = Node::new();
+    assert_eq!(node.step(&root_program()), "first\n");
+    fs::write(node.at("etc/node.toml"), "this is no configuration").unwrap();
+    fs::remove_file(node.at("state/last-valid-config.json")).unwrap();
+
+    assert!(node.step(&root_program()).starts_with("error: "));
+    assert!(!node.at("run/rung/tunnel-0").exists());
+}
+
+#[test]
+fn a_steps_instance_name_cannot_be_a_file_path() {
+    let node = Node::new();
+    fs::create_dir_all(node.at("run/rung")).unwrap();
+    for path in ["../../etc/node.toml", "..", ""] {
+        assert_eq!(node.run(&root_program(), &["rung", path]).status.code(), Some(1), "{path}");
+    }
+    assert!(node.at("etc/node.toml").exists());
 }

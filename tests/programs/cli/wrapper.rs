@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use zeta_bft::config::paths::Paths;
-use zeta_bft::grpc::client::{Connection, connect};
-use zeta_bft::grpc::server;
-use zeta_bft::protocol::evidence::{FaultClass, Reason, TickState};
-use zeta_bft::protocol::types::PersonaId;
-use zeta_bft::wire::v1;
-use zeta_bft::wire::v1::wrapper_service_client::WrapperServiceClient;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickState};
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::{UnixConnection, connect};
+use zeta_bft_net::grpc::server;
+use zeta_bft_net::v1;
 use zeta_bft_net::v1 as current;
+use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -125,7 +125,7 @@ struct Wrapper {
 }
 
 impl Wrapper {
-    async fn connect(&self) -> Connection {
+    async fn connect(&self) -> UnixConnection {
         until("the wrapper's socket", async || connect(&self.socket).await.ok()).await
     }
 
@@ -222,14 +222,14 @@ async fn on_sigterm_the_wrapper_stops_its_tick_removes_its_socket_and_exits_0() 
 #[tokio::test]
 async fn a_quota_error_is_an_environment_fault_with_a_resume_time() {
     let node = Node::new("tick_interval = \"10ms\"\nblocked_retry_max = \"1s\"\n");
-    let began = zeta_bft::clock::now();
+    let began = zeta_bft_host::clock::now();
     let wrapper = node.wrap("echo 'quota exceeded, try again in 3 hours' >&2; exit 1");
     let ticks = wrapper.ended(3).await;
     let last = ticks.last.unwrap();
     assert_eq!((last.fault, last.reason), (Some(FaultClass::Environment), Reason::Quota));
     assert!(last.began_at.saturating_since(began) >= Duration::from_millis(1600), "two waits of 0.8 to 1 s");
     assert_eq!((last.exit_code, ticks.broken_in_a_row, ticks.last_good_at), (Some(1), 0, None));
-    let now = zeta_bft::clock::unix().as_secs();
+    let now = zeta_bft_host::clock::since_unix_epoch().as_secs();
     let resume_at = last.resume_at.expect("the text names it");
     assert!(resume_at.abs_diff(now + 3 * 3600) <= PATIENCE.as_secs(), "{resume_at}");
 }
@@ -544,11 +544,11 @@ impl v1::warden_service_server::WardenService for Challenger {
     }
 }
 
-fn serve_challenger(path: &Path) -> (server::Server, mpsc::Receiver<Vec<u8>>) {
+fn serve_challenger(path: &Path) -> (server::UnixServer, mpsc::Receiver<Vec<u8>>) {
     use v1::warden_service_server::{SERVICE_NAME, WardenServiceServer};
     let (answers, answered) = mpsc::channel(16);
     let routes = tonic::service::Routes::new(WardenServiceServer::new(Challenger { answers }));
-    (server::serve(path, 0o600, [], &[SERVICE_NAME], routes).unwrap(), answered)
+    (server::serve(path, 0o600, [], &[SERVICE_NAME], routes, server::KEEP_ALIVE).unwrap(), answered)
 }
 
 #[tokio::test]

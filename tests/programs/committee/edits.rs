@@ -139,7 +139,7 @@ fn rotate_key_changes_nothing_until_it_is_given_the_operator_and_ca_keys() {
     assert_eq!(state(), before);
     files.ok(&["rotate-key", "otto", "--operator-key", &operator, "--ca-key", &ca]);
     assert!(state().iter().zip(&before).all(|(new, old)| new != old));
-    let paths = zeta_bft::config::paths::Paths::below(files.0.path());
-    let roster = zeta_bft::config::roster::load(&paths.roster(), &zeta_bft::wire::Proto).unwrap();
-    zeta_bft::setup::certificates::check_agents(&paths, &roster).unwrap();
+    let paths = zeta_bft_host::paths::Paths::below(files.0.path());
+    let roster = zeta_bft_config::roster::load(&paths.roster(), &zeta_bft_core::wire::Proto).unwrap();
+    zeta_bft_setup::certificates::check_agents(&paths, &roster).unwrap();
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::Duration;
 use testkit::committee::{Config, Frozen, Node, PATIENCE, TestDir, tick};
 use testkit::process::kill;
-use zeta_bft::wire::v1;
+use zeta_bft_net::v1;
 
 /// An agent counts as idle if its last heartbeat is older than this. An agent that is not idle sends one every 250 ms.
 const IDLE_AGE_MS: u64 = 300;
@@ -93,7 +93,7 @@ fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
     let old = node.unit("lior");
     let _frozen = Frozen::new(&[node.pid("lior")]);
     node.wait_until(PATIENCE, "lior is replaced", || {
-        let now = zeta_bft::clock::now().as_nanos().to_le_bytes();
+        let now = zeta_bft_host::clock::now().as_nanos().to_le_bytes();
         pulse.write_all_at(&now, 16).unwrap();
         node.unit("lior").incarnation != old.incarnation
     });

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use testkit::committee::{Config, Node, PATIENCE, PERSONAS, TestDir, lines_in, tick};
 use testkit::process::{is_alive, kill, pids_in};
-use zeta_bft::protocol::statement::{ActionKind, ReceiptKind};
+use zeta_bft_core::protocol::statement::{ActionKind, ReceiptKind};
 
 /// A tick script that spawns a tree of processes in separate sessions and groups, and lists them in the file `pids`. It
 /// first copies to the file `found` the pids from the previous tick that are still alive.

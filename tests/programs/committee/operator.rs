@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use testkit::committee::{Config, PATIENCE, TestDir};
 use testkit::process::kill;
-use zeta_bft::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::statement::ReceiptKind;
 
 #[test]
 fn a_held_persona_stays_down_until_released_and_quorum_shows_the_hold() {

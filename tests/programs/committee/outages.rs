@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
 use testkit::process::kill;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 const FILE: &str = "state/warden/outages.json";
 

@@ -98,10 +98,10 @@ fn await_tick(node: &Node, persona: &str, line: &str) -> Tick {
 /// Creates the file `slow-PERSONA`, waits until a tick of `persona` is blocked by that file, and returns the tick.
 fn await_long_tick(node: &Node, persona: &str) -> Tick {
     set(node, &format!("slow-{persona}"));
-    let mut seen = (String::new(), zeta_bft::clock::now());
+    let mut seen = (String::new(), zeta_bft_host::clock::now());
     node.wait_until(PATIENCE, &format!("{persona} is in a long tick"), || {
         let last = ticks(node, persona).pop().unwrap();
-        let now = zeta_bft::clock::now();
+        let now = zeta_bft_host::clock::now();
         if !is_running(node, persona) || last.instance != seen.0 {
             seen = (last.instance, now);
         }

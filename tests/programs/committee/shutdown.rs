@@ -5,7 +5,7 @@ use std::process::Command;
 use testkit::committee::{Config, PATIENCE, TestDir, comes_true, processes_naming, tick};
 use testkit::local::Process;
 use testkit::process::{is_alive, kill, pids_in};
-use zeta_bft::protocol::record::Record;
+use zeta_bft_core::protocol::record::Record;
 
 fn shuts_down_and_resumes(signal: Signal) {
     let directory = TestDir::new();

@@ -179,7 +179,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
                    observe mode: faults are recorded but not repaired\n";
     node.wait_until(PATIENCE, "two lines", || node.run(&["status"]).stdout == healthy.as_bytes());
 
-    let before = zeta_bft::clock::unix().as_secs();
+    let before = zeta_bft_host::clock::since_unix_epoch().as_secs();
     std::fs::write(&broken, "").unwrap();
     let blocked = await_problem(&node, 1, "blocked");
     assert_eq!(
@@ -187,7 +187,10 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         (&"lior".into(), &"Invalid API key. Please run /login".into())
     );
     assert!(blocked["next_step"].as_str().unwrap().contains(", log in."), "{blocked}");
-    assert!((before..=zeta_bft::clock::unix().as_secs()).contains(&unix_seconds(&blocked["since"])), "{blocked}");
+    assert!(
+        (before..=zeta_bft_host::clock::since_unix_epoch().as_secs()).contains(&unix_seconds(&blocked["since"])),
+        "{blocked}"
+    );
     let of_otto = String::from_utf8(node.run(&["status", "Otto"]).stdout).unwrap();
     assert!(of_otto.contains("not shown") && !of_otto.contains("lior: blocked"), "{of_otto}");
 

@@ -7,12 +7,11 @@ use serde_json::json;
 use std::fs;
 use std::process::Command;
 use testkit::repository;
-use zeta_bft::journal::Journal;
-use zeta_bft::protocol::record::{OperatorOrder, Record};
-use zeta_bft::protocol::statement::Codec as _;
-use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::runbook::entry::RunbookEntry;
-use zeta_bft_core::wire::decode_envelope;
+use zeta_bft_core::protocol::statement::Codec as _;
+use zeta_bft_core::wire::{Proto, decode_envelope};
+use zeta_bft_journal::Journal;
 
 fn append(node: &Node, record: &[u8]) {
     let mut journal = Journal::open(&node.path(JOURNAL)).unwrap().journal;

@@ -1,5 +1,5 @@
-//! Compatibility tests for the interfaces that can be read from their declarations: the command line, gRPC, unit names
-//! and Nix options.
+//! Compatibility tests for the interfaces that can be read from their declarations: the command line, keys, gRPC, unit
+//! names and Nix options.
 
 use crate::listing::Listing;
 use clap::CommandFactory as _;
@@ -23,7 +23,9 @@ fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
     let required = command.get_arguments().filter(|argument| argument.is_required_set()).count();
     listing.add(path, (required..=required.max(4)).map(|count| format!("required<={count}")));
 
-    for argument in command.get_arguments() {
+    let is_own =
+        |argument: &&clap::Arg| argument.get_id() != "help" && (path == "zeta-bft" || !argument.is_global_set());
+    for argument in command.get_arguments().filter(is_own).filter(|argument| argument.get_id() != "brief_log") {
         let mut facts = vec![if argument.get_action().takes_values() { "value" } else { "switch" }.to_owned()];
         facts.extend((!argument.is_required_set()).then(|| "optional".to_owned()));
         facts.extend(matches!(argument.get_action(), clap::ArgAction::Append).then(|| "repeatable".to_owned()));
@@ -50,10 +52,21 @@ fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
     }
 }
 
+/// Another test checks that the reference lists exactly the keys that the parser accepts.
+#[test]
+fn configuration_keys_are_kept() {
+    let reference = std::fs::read_to_string(repository().join("docs/configuration-reference.md")).unwrap();
+    let mut listing = Listing::default();
+    for cell in reference.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next()) {
+        cell.split('`').step_by(2).filter(|key| !key.is_empty()).for_each(|key| listing.add(key, [""; 0]));
+    }
+    listing.assert_keeps("keys");
+}
+
 #[test]
 fn grpc_services_and_messages_are_kept() {
     let mut listing = Listing::default();
-    for file in FileDescriptorSet::decode(zeta_bft::wire::DESCRIPTORS).unwrap().file {
+    for file in FileDescriptorSet::decode(zeta_bft_core::wire::DESCRIPTORS).unwrap().file {
         add_types(&mut listing, file.package(), &file.message_type, &file.enum_type);
         let stream = |streaming| if streaming { "stream " } else { "" };
         for service in &file.service {

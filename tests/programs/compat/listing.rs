@@ -1,13 +1,13 @@
 //! Describes a public interface as items (such as a flag), each with facts that callers rely on (such as its default).
-//! Stored as lines of `item | fact | fact`.
+//! `tests/fixtures/interfaces.txt` lists what the manual promises, as lines of `group | item | fact | fact`.
 //!
-//! Items and facts may be added but not removed. To forbid additions to a list, write the whole list as one fact, so
-//! that any change removes that fact. Each release's file lists only that release's additions.
+//! To forbid additions to a list, write the whole list as one fact, so that any change removes that fact.
 
-use crate::RELEASES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io::Write as _;
 use std::path::PathBuf;
+use testkit::repository;
 
 const SEPARATOR: &str = " | ";
 
@@ -15,12 +15,12 @@ const SEPARATOR: &str = " | ";
 pub struct Listing(BTreeMap<String, BTreeSet<String>>);
 
 impl Listing {
-    /// The combined listing of all releases.
-    pub fn released(name: &str) -> Self {
+    /// The promised items of one group, such as `commands`.
+    fn promised(group: &str) -> Self {
         let mut listing = Self::default();
-        for release in RELEASES.iter().filter(|release| release.path(&file(name)).exists()) {
-            for line in release.read(&file(name)).lines() {
-                let mut parts = line.split(SEPARATOR);
+        for line in std::fs::read_to_string(file()).unwrap().lines() {
+            let mut parts = line.split(SEPARATOR);
+            if parts.next() == Some(group) {
                 listing.add(parts.next().unwrap(), parts);
             }
         }
@@ -31,12 +31,8 @@ impl Listing {
         self.0.entry(item.to_owned()).or_default().extend(facts.into_iter().map(Into::into));
     }
 
-    pub fn has(&self, item: &str, fact: &str) -> bool {
-        self.0.get(item).is_some_and(|facts| facts.contains(fact))
-    }
-
     /// Describes each item of `released` that is missing here or has lost a fact.
-    pub fn breaks(&self, released: &Self) -> Vec<String> {
+    fn breaks(&self, released: &Self) -> Vec<String> {
         let describe = |(item, old): (&String, &BTreeSet<String>)| match self.0.get(item) {
             None => Some(format!("{item}: removed")),
             Some(new) if new.is_superset(old) => None,
@@ -46,7 +42,7 @@ impl Listing {
     }
 
     /// The parts of the public interface added since `earlier`: new items, and new facts about existing items.
-    pub fn beyond(&self, earlier: &Self) -> Self {
+    fn beyond(&self, earlier: &Self) -> Self {
         let added = |(item, facts): (&String, &BTreeSet<String>)| match earlier.0.get(item) {
             Some(old) if facts.is_subset(old) => None,
             Some(old) => Some((item.clone(), facts - old)),
@@ -55,24 +51,19 @@ impl Listing {
         Self(self.0.iter().filter_map(added).collect())
     }
 
-    /// Writes the latest release's additions, if `ZETA_BFT_RECORD` is set and they have not been recorded.
-    pub fn record(name: &str, additions: &str) {
-        let latest = latest_file(name);
-        if std::env::var_os("ZETA_BFT_RECORD").is_some() && !latest.exists() {
-            std::fs::create_dir_all(latest.parent().unwrap()).unwrap();
-            std::fs::write(&latest, additions).unwrap();
+    /// Fails unless this listing has every promised item and fact of `group`. If `ZETA_BFT_RECORD` is set, its other
+    /// items and facts are appended to the file.
+    pub fn assert_keeps(&self, group: &str) {
+        let promised = Self::promised(group);
+        if std::env::var_os("ZETA_BFT_RECORD").is_some() {
+            let lines: String =
+                self.beyond(&promised).to_string().lines().map(|line| format!("{group}{SEPARATOR}{line}\n")).collect();
+            std::fs::File::options().append(true).open(file()).unwrap().write_all(lines.as_bytes()).unwrap();
         }
-    }
 
-    /// Fails unless this listing has every item and fact recorded for earlier releases. Calls [`Self::record`] first.
-    pub fn assert_keeps(&self, name: &str) {
-        Self::record(name, &self.beyond(&Self::released(name)).to_string());
-
-        let latest = latest_file(name);
-        let released = Self::released(name);
-        assert!(latest.exists() && !released.0.is_empty(), "{} was not recorded", latest.display());
-        let breaks = self.breaks(&released);
-        assert!(breaks.is_empty(), "{} incompatible changes to {name}:\n{}", breaks.len(), breaks.join("\n"));
+        assert!(!promised.0.is_empty(), "{} lists no {group}", file().display());
+        let breaks = self.breaks(&promised);
+        assert!(breaks.is_empty(), "{} incompatible changes to {group}:\n{}", breaks.len(), breaks.join("\n"));
     }
 }
 
@@ -85,12 +76,8 @@ impl fmt::Display for Listing {
     }
 }
 
-fn latest_file(name: &str) -> PathBuf {
-    RELEASES[RELEASES.len() - 1].path(&file(name))
-}
-
-fn file(name: &str) -> String {
-    format!("surface/{name}.txt")
+fn file() -> PathBuf {
+    repository().join("tests/fixtures/interfaces.txt")
 }
 
 #[test]

@@ -1,9 +1,8 @@
-//! Tests compatibility with earlier releases: this build must read their stored state and keep all their interfaces.
+//! Tests compatibility with earlier releases: this build must read their stored state, and keep the interfaces that the manual shows.
 //!
 //! `tests/fixtures/released/README.md` describes the recordings. Wording meant for people is not compared.
 
 mod constructed;
-mod core_adapters;
 mod declared;
 mod diagnosis;
 mod downtime;
@@ -13,16 +12,14 @@ mod node;
 mod node_list;
 mod notes;
 mod observed;
-mod older_peers;
 mod outages;
 mod runbooks;
-mod rust_api;
 mod state;
 
 use std::path::PathBuf;
 use testkit::repository;
 
-/// An earlier release, identified by the directory in `tests/fixtures/released` that holds its state and interfaces.
+/// An earlier release, identified by the directory in `tests/fixtures/released` that holds its state.
 #[derive(Clone, Copy, Debug)]
 struct Release(&'static str);
 
@@ -36,8 +33,7 @@ const V0_5: Release = Release("0.5.0");
 const V0_6: Release = Release("0.6.0");
 const V0_7: Release = Release("0.7.0");
 const V0_8: Release = Release("0.8.0");
-/// All releases, oldest first.
-const RELEASES: [Release; 9] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8];
+const V0_9: Release = Release("0.9.0");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -52,26 +48,7 @@ impl Release {
 
 /// The checks that need extra tools. `tests/run` starts them.
 mod full_suite {
-    use crate::listing::Listing;
-    use crate::{declared, rust_api};
-
-    #[test]
-    #[ignore = "run tests/programs/compat/api"]
-    fn rust_api_is_unchanged() {
-        let dir = std::env::var("ZETA_BFT_RUSTDOC_DIR").expect("tests/programs/compat/api sets ZETA_BFT_RUSTDOC_DIR");
-        let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-        files.sort_by_key(|file| !file.ends_with("zeta_bft.json"));
-        let workspace = rust_api::merge(&files.iter().map(|file| std::fs::read(file).unwrap()).collect::<Vec<_>>());
-        let released = Listing::released("rust-api");
-        let today = rust_api::list(&workspace, &released);
-        let added = rust_api::additions(&workspace, &released).join("\n");
-        Listing::record("rust-api", &added);
-        today.assert_keeps("rust-api");
-        assert!(
-            added.is_empty(),
-            "the public Rust API has grown; make these `pub(crate)`, or functions of an internal crate:\n{added}"
-        );
-    }
+    use crate::declared;
 
     #[test]
     #[ignore = "needs nix-instantiate"]

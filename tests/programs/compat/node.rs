@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use testkit::process::kill;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 pub const JOURNAL: &str = "state/warden/warden.journal";
 pub const PAGES: &str = "state/warden/pages.json";

@@ -6,9 +6,10 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use testkit::process::kill;
-use zeta_bft::config::{self, paths::Paths};
-use zeta_bft::metrics::{AgentMetrics, Format};
-use zeta_bft::wire::v1::{LookView, VoteView};
+use zeta_bft_agent::metrics::AgentMetrics;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::exposition::ExpositionFormat;
+use zeta_bft_net::v1::{LookView, VoteView};
 
 #[test]
 fn exit_codes_are_kept() {
@@ -99,8 +100,8 @@ fn metrics_are_kept() {
         add_metrics(&mut listing, role, &scrape(&node, daemon));
     }
     // Render the k3s metrics from a sample configuration, because the running node has no k3s and does not export them.
-    let settings = config::load_file(&paths, &node.path("all-options.toml")).unwrap();
-    let text = AgentMetrics::new(&settings.policy, &[], false).exposition().render(Format::Text);
+    let settings = zeta_bft_config::parse(&node.read("all-options.toml"), "all-options.toml", &paths).unwrap();
+    let text = AgentMetrics::new(&settings.policy, &[], false).exposition().render(ExpositionFormat::Text);
     for line in text.lines().filter(|line| line.contains("zeta_bft_k3s_")) {
         add_metrics(&mut listing, "agent", line);
     }

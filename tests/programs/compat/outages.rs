@@ -2,7 +2,7 @@
 
 use crate::node::{JOURNAL, Node, PAGES, items};
 use crate::state::new_history;
-use crate::{Release, V0_4, V0_5, V0_6, V0_7, V0_8};
+use crate::{Release, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ fn field(file: &str, name: &str) -> String {
 
 #[test]
 fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
-    for release in [V0_4, V0_5, V0_6, V0_7, V0_8] {
+    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9] {
         assert_outage_is_kept(release);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that state written by earlier releases opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,6 +38,7 @@ fn released_configurations_keep_their_policy_digests() {
         (V0_6, Node::with_outage(V0_6)),
         (V0_7, Node::with_outage(V0_7)),
         (V0_8, Node::with_outage(V0_8)),
+        (V0_9, Node::with_outage(V0_9)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
@@ -108,7 +109,7 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
 #[test]
 fn the_released_ledger_records_still_count_their_retries() {
     let journal = fs::read(Node::with_outage(V0_7).path(JOURNAL)).unwrap();
-    let records = zeta_bft::journal::scan(&journal).records;
+    let records = zeta_bft_journal::scan(&journal).records;
     assert_eq!(records.iter().rev().find_map(|record| RetriesToday::decode(&record.encoded)), Some(RetriesToday(0)));
 }
 

@@ -5,9 +5,9 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use testkit::process::{is_alive, kill, pids_in};
-use zeta_bft::backend::process::protocol::ActionOrder;
-use zeta_bft::protocol::evidence::{Activity, LastExit, UnitState};
-use zeta_bft::up::pid1::{Pid1Error, Restart, UnitName, UnitSpec};
+use zeta_bft_backend::process::protocol::SerialisedAction;
+use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitState};
+use zeta_bft_up::pid1::{RestartPolicy, SupervisorError, UnitName, UnitSpec};
 
 tests![
     a_units_state_shows_how_it_exited,
@@ -22,10 +22,10 @@ tests![
 
 async fn a_units_state_shows_how_it_exited() {
     let stage = Stage::set();
-    let clean = stage.run("clean", "exit 0", Restart::OnWord);
-    let failed = stage.run("failed", "exit 3", Restart::OnWord);
-    let killed = stage.run("killed", "kill -9 $$", Restart::OnWord);
-    let polite = stage.run("polite", "trap 'exit 0' TERM; while :; do sleep 0.05; done", Restart::OnWord);
+    let clean = stage.run("clean", "exit 0", RestartPolicy::OnWord);
+    let failed = stage.run("failed", "exit 3", RestartPolicy::OnWord);
+    let killed = stage.run("killed", "kill -9 $$", RestartPolicy::OnWord);
+    let polite = stage.run("polite", "trap 'exit 0' TERM; while :; do sleep 0.05; done", RestartPolicy::OnWord);
     for (unit, activity, exit) in [
         (&clean, Activity::Inactive, LastExit::Code(0)),
         (&failed, Activity::Failed, LastExit::Code(3)),
@@ -35,7 +35,7 @@ async fn a_units_state_shows_how_it_exited() {
         assert_eq!((state.activity, state.last_exit, state.active_since), (activity, exit, None), "{unit}");
         assert!(!state.stop_requested && !state.job_pending);
     }
-    stage.act(&polite, "BROKEN", ActionOrder::Stop).await.unwrap();
+    stage.act(&polite, "BROKEN", SerialisedAction::Stop).await.unwrap();
     let state = stage.state(&polite);
     assert!(state.stop_requested && !state.job_pending && state.main_pid.is_none(), "{state:?}");
     stage.pid1.drain().await.unwrap();
@@ -44,20 +44,20 @@ async fn a_units_state_shows_how_it_exited() {
 async fn a_unit_that_cannot_start_is_reported_as_failed() {
     let stage = Stage::set();
     let unit = UnitName::Subject(subject("otto"));
-    let spec = UnitSpec { program: "/nowhere/zeta-bft".into(), ..shell("", Restart::OnWord) };
+    let spec = UnitSpec { program: "/nowhere/zeta-bft".into(), ..shell("", RestartPolicy::OnWord) };
     stage.pid1.add(unit.clone(), spec);
-    assert!(matches!(stage.pid1.start(&unit), Err(Pid1Error::Start { .. })));
+    assert!(matches!(stage.pid1.start(&unit), Err(SupervisorError::Start { .. })));
     assert_eq!(stage.state(&unit).activity, Activity::Failed);
 }
 
 async fn invocation_ids_never_repeat() {
     let stage = Stage::set();
-    let unit = stage.run("otto", "exec sleep 1000", Restart::OnWord);
+    let unit = stage.run("otto", "exec sleep 1000", RestartPolicy::OnWord);
     let mut seen = BTreeSet::from([stage.state(&unit).incarnation]);
     for _ in 0..10 {
         kill(stage.pid(&unit), Signal::KILL);
         stage.until(&unit, |state| state.activity == Activity::Failed).await;
-        stage.act(&unit, "CRASH", ActionOrder::Restart).await.unwrap();
+        stage.act(&unit, "CRASH", SerialisedAction::Restart).await.unwrap();
         let state = stage.state(&unit);
         assert!(state.is_running() && state.active_since.is_some() && !state.job_pending);
         assert!(seen.insert(state.incarnation), "{} came twice", state.incarnation);
@@ -82,7 +82,7 @@ async fn the_whole_tree_of_a_dead_unit_is_gone_before_the_next_run_starts() {
     let stage = Stage::set();
     let pids = stage.file("pids");
     let found = stage.file("found");
-    let unit = stage.run("otto", &process_tree_script(&pids, &found), Restart::OnWord);
+    let unit = stage.run("otto", &process_tree_script(&pids, &found), RestartPolicy::OnWord);
     for class in ["CRASH", "HANG", "BROKEN"] {
         let strays = pids_appear(&pids, 4).await;
         match class {
@@ -93,7 +93,7 @@ async fn the_whole_tree_of_a_dead_unit_is_gone_before_the_next_run_starts() {
             "HANG" => kill(stage.pid(&unit), Signal::STOP),
             _ => {}
         }
-        stage.act(&unit, class, ActionOrder::Restart).await.unwrap();
+        stage.act(&unit, class, SerialisedAction::Restart).await.unwrap();
         for pid in strays {
             assert!(!is_alive(pid), "{pid} outlived its unit ({class})");
         }
@@ -111,14 +111,14 @@ async fn a_units_background_process_survives_the_repair_of_another_unit() {
     let again = stage.file("again");
     std::fs::write(&again, "exec sh $0").unwrap();
     let script = format!("setsid -f sh -c 'echo $$ >> {pids}; exec sh {again}'; exec sleep 1000");
-    let lior = stage.run("lior", &script, Restart::OnWord);
+    let lior = stage.run("lior", &script, RestartPolicy::OnWord);
     let background = pids_appear(&pids, 1).await[0];
-    let otto = stage.run("otto", "exec sleep 1000", Restart::OnWord);
+    let otto = stage.run("otto", "exec sleep 1000", RestartPolicy::OnWord);
     for _ in 0..30 {
-        stage.act(&otto, "BROKEN", ActionOrder::Restart).await.unwrap();
+        stage.act(&otto, "BROKEN", SerialisedAction::Restart).await.unwrap();
     }
     assert!(is_alive(background) && stage.state(&lior).is_running());
-    stage.act(&lior, "BROKEN", ActionOrder::Stop).await.unwrap();
+    stage.act(&lior, "BROKEN", SerialisedAction::Stop).await.unwrap();
     assert!(!is_alive(background));
     stage.pid1.drain().await.unwrap();
 }
@@ -127,8 +127,8 @@ async fn a_units_background_process_survives_the_repair_of_another_unit() {
 async fn an_inherited_child_process_is_left_alone() {
     let mut earlier = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
     let stage = Stage::set();
-    let otto = stage.run("otto", "exec sleep 1000", Restart::OnWord);
-    stage.act(&otto, "BROKEN", ActionOrder::Restart).await.unwrap();
+    let otto = stage.run("otto", "exec sleep 1000", RestartPolicy::OnWord);
+    stage.act(&otto, "BROKEN", SerialisedAction::Restart).await.unwrap();
     stage.pid1.drain().await.unwrap();
     assert!(is_alive(earlier.id()));
     earlier.kill().unwrap();
@@ -137,7 +137,7 @@ async fn an_inherited_child_process_is_left_alone() {
 
 async fn a_failing_always_restarted_unit_backs_off() {
     let stage = Stage::set();
-    let agent = stage.run("otto/agent", "exit 1", Restart::Always);
+    let agent = stage.run("otto/agent", "exit 1", RestartPolicy::Always);
     let waits = |least: u64| {
         let least = Duration::from_millis(least);
         move |state: &UnitState| matches!(state.activity, Activity::AutoRestart { wait, .. } if wait >= least)
@@ -151,10 +151,12 @@ async fn a_failing_always_restarted_unit_backs_off() {
 
 async fn an_always_restarted_unit_whose_repair_failed_is_not_forgotten() {
     let stage = Stage::set();
-    let agent = stage.run("otto/agent", "exec sleep 1000", Restart::Always);
+    let agent = stage.run("otto/agent", "exec sleep 1000", RestartPolicy::Always);
     let pid = stage.pid(&agent);
-    let run =
-        ActionOrder::Run { argv: vec!["sh".into(), "-c".into(), format!("kill -9 {pid}; exit 1")], limit_ms: 10_000 };
+    let run = SerialisedAction::Run {
+        argv: vec!["sh".into(), "-c".into(), format!("kill -9 {pid}; exit 1")],
+        limit_ms: 10_000,
+    };
     stage.act(&agent, "BROKEN", run).await.unwrap_err();
     stage.until(&agent, |state| state.main_pid.is_some_and(|now| now != pid)).await;
     stage.pid1.drain().await.unwrap();

@@ -5,18 +5,17 @@ use crate::stage::{PATIENCE, Stage, order, shell, subject};
 use rustix::process::Signal;
 use std::path::Path;
 use testkit::process::kill;
-use zeta_bft::backend::process::ProcessBackend;
-use zeta_bft::backend::process::protocol::{self, ActionOrder, Answer, Request};
-use zeta_bft::backend::{Backend as _, BackendEvent};
-use zeta_bft::page::Page;
-use zeta_bft::protocol::evidence::{Activity, LastExit};
-use zeta_bft::up::pid1::{Restart, UnitName, UnitSpec};
-use zeta_bft::up::server;
+use zeta_bft_backend::process::protocol::{SerialisedAction, UpAnswer, UpRequest};
+use zeta_bft_backend::process::{ProcessBackend, protocol};
+use zeta_bft_backend::{Backend as _, BackendEvent};
+use zeta_bft_core::protocol::evidence::{Activity, LastExit};
+use zeta_bft_up::pid1::{RestartPolicy, UnitName, UnitSpec};
+use zeta_bft_up::server;
 
 tests![only_the_warden_may_act_or_page, a_watcher_sees_every_change_and_no_state_while_disconnected];
 
 fn serve(stage: &Stage, socket: &Path) -> tokio::task::JoinHandle<()> {
-    let served = server::Served { pid1: stage.pid1.clone(), dir: stage.dir.path().to_owned(), page: None };
+    let served = server::ServerState { pid1: stage.pid1.clone(), dir: stage.dir.path().to_owned() };
     tokio::spawn(server::serve(server::bind(socket).unwrap(), served))
 }
 
@@ -28,7 +27,7 @@ pub async fn ask_and_write(socket: &Path, request: &str, answer: &Path) {
     std::fs::write(answer, serde_json::to_vec(&answered).unwrap()).unwrap();
 }
 
-async fn ask(socket: &Path, request: &Request) -> Answer {
+async fn ask(socket: &Path, request: &UpRequest) -> UpAnswer {
     let mut stream = tokio::io::BufReader::new(tokio::net::UnixStream::connect(socket).await.unwrap());
     protocol::write_line(&mut stream, request).await.unwrap();
     protocol::read_line(&mut stream).await.unwrap().unwrap()
@@ -36,28 +35,26 @@ async fn ask(socket: &Path, request: &Request) -> Answer {
 
 async fn only_the_warden_may_act_or_page() {
     let stage = Stage::set();
-    let unit = stage.run("otto", "exec sleep 1000", Restart::OnWord);
+    let unit = stage.run("otto", "exec sleep 1000", RestartPolicy::OnWord);
     let before = stage.state(&unit);
     let socket = stage.dir.path().join("pid1.sock");
     let server = serve(&stage, &socket);
-    let order = order(&unit, before.incarnation, "BROKEN", ActionOrder::Restart);
-    let page = Request::Page(Page { cause: "held".into(), subject: "otto".into(), text: "x".into() });
-    for request in [Request::Act(order.clone()), page] {
-        assert!(matches!(ask(&socket, &request).await, Answer::Refused { .. }));
-    }
+    let order = order(&unit, before.incarnation, "BROKEN", SerialisedAction::Restart);
+    assert!(matches!(ask(&socket, &UpRequest::Act(order.clone())).await, UpAnswer::Refused { .. }));
     assert_eq!(stage.state(&unit), before);
-    assert!(matches!(ask(&socket, &Request::Read { subject: "otto".into() }).await, Answer::Unit(_)));
+    assert!(matches!(ask(&socket, &UpRequest::Read { subject: "otto".into() }).await, UpAnswer::Unit(_)));
 
     // The `Act` request that was refused above succeeds when it comes from the warden unit's process.
     let answer = stage.file("answer");
-    let request = serde_json::to_string(&Request::Act(order)).unwrap();
+    let request = serde_json::to_string(&UpRequest::Act(order)).unwrap();
     let words = [ASK.into(), socket.into_os_string(), request.into(), (&answer).into()];
-    let spec = UnitSpec { program: std::env::current_exe().unwrap(), args: words.into(), ..shell("", Restart::OnWord) };
+    let spec =
+        UnitSpec { program: std::env::current_exe().unwrap(), args: words.into(), ..shell("", RestartPolicy::OnWord) };
     stage.pid1.add(UnitName::Warden, spec);
     stage.pid1.start(&UnitName::Warden).unwrap();
     stage.until(&UnitName::Warden, |state| state.main_pid.is_none()).await;
-    let answer: Answer = serde_json::from_slice(&std::fs::read(&answer).unwrap()).unwrap();
-    assert_eq!(answer, Answer::Done { output: String::new() });
+    let answer: UpAnswer = serde_json::from_slice(&std::fs::read(&answer).unwrap()).unwrap();
+    assert_eq!(answer, UpAnswer::Done { output: String::new() });
     assert_ne!(stage.state(&unit).incarnation, before.incarnation);
     server.abort();
     stage.pid1.drain().await.unwrap();
@@ -65,7 +62,7 @@ async fn only_the_warden_may_act_or_page() {
 
 async fn a_watcher_sees_every_change_and_no_state_while_disconnected() {
     let stage = Stage::set();
-    let unit = stage.run("otto", "exec sleep 1000", Restart::OnWord);
+    let unit = stage.run("otto", "exec sleep 1000", RestartPolicy::OnWord);
     let socket = stage.dir.path().join("pid1.sock");
     let backend = ProcessBackend::new(socket.clone(), [subject("otto"), subject("k3s")]);
     let mut events = backend.watch();

@@ -3,26 +3,27 @@
 use rustix::process::{Signal, WaitOptions};
 use std::time::Duration;
 use testkit::process::{kill, pids_in};
-use zeta_bft::backend::process::protocol::{ActOrder, ActionOrder};
-use zeta_bft::protocol::evidence::UnitState;
-use zeta_bft::protocol::types::{Incarnation, SubjectName};
-use zeta_bft::up::act::{self, ActError};
-use zeta_bft::up::pid1::{Pid1, Restart, UnitName, UnitSpec};
+use zeta_bft_backend::process::protocol::{SerialisedAction, SerialisedPermit};
+use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::types::{Incarnation, SubjectName};
+use zeta_bft_up::act;
+use zeta_bft_up::act::ActError;
+use zeta_bft_up::pid1::{RestartPolicy, UnitName, UnitSpec, UnitSupervisor};
 
 /// The timeout for any wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Stage {
-    pub pid1: Pid1,
+    pub pid1: UnitSupervisor,
     pub dir: tempfile::TempDir,
 }
 
 impl Stage {
     pub fn set() -> Self {
-        Self { pid1: Pid1::new(testkit::program().as_ref()).unwrap(), dir: tempfile::tempdir().unwrap() }
+        Self { pid1: UnitSupervisor::new(testkit::program().as_ref()).unwrap(), dir: tempfile::tempdir().unwrap() }
     }
 
-    pub fn run(&self, name: &str, script: &str, restart: Restart) -> UnitName {
+    pub fn run(&self, name: &str, script: &str, restart: RestartPolicy) -> UnitName {
         let unit = UnitName::Subject(subject(name));
         self.pid1.add(unit.clone(), shell(script, restart));
         self.pid1.start(&unit).unwrap();
@@ -51,8 +52,8 @@ impl Stage {
         }
     }
 
-    pub async fn act(&self, unit: &UnitName, class: &str, action: ActionOrder) -> Result<String, ActError> {
-        act::act(&self.pid1, self.dir.path(), &order(unit, self.state(unit).incarnation, class, action)).await
+    pub async fn act(&self, unit: &UnitName, class: &str, action: SerialisedAction) -> Result<String, ActError> {
+        act::run_action(&self.pid1, self.dir.path(), &order(unit, self.state(unit).incarnation, class, action)).await
     }
 
     pub fn file(&self, name: &str) -> String {
@@ -79,12 +80,12 @@ pub fn subject(name: &str) -> SubjectName {
     SubjectName::new(name).unwrap()
 }
 
-pub fn shell(script: &str, restart: Restart) -> UnitSpec {
+pub fn shell(script: &str, restart: RestartPolicy) -> UnitSpec {
     UnitSpec { program: "/bin/sh".into(), args: vec!["-c".into(), script.into()], restart, stop_order: 0 }
 }
 
-pub fn order(unit: &UnitName, run: Incarnation, class: &str, action: ActionOrder) -> ActOrder {
-    ActOrder {
+pub fn order(unit: &UnitName, run: Incarnation, class: &str, action: SerialisedAction) -> SerialisedPermit {
+    SerialisedPermit {
         subject: unit.to_string(),
         boot: run.boot.to_string(),
         invocation: run.invocation.to_string(),

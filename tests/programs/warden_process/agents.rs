@@ -5,18 +5,19 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use zeta_bft::backend::{ActReport, Backend, BackendError, BackendEvent};
-use zeta_bft::page::Page;
-use zeta_bft::protocol::evidence::{Activity, UnitState};
-use zeta_bft::protocol::signing::{SigningKey, VerifyingKey};
-use zeta_bft::protocol::statement::{Envelope, Session, SessionRequest};
-use zeta_bft::protocol::types::{Incarnation, InvocationId, Nonce, PersonaId, SubjectName};
-use zeta_bft::protocol::warden::{ActionPermit, PeerUnit};
-use zeta_bft::warden::{self, OpenJournal};
-use zeta_bft::wire::v1::submit_request::Submission;
-use zeta_bft::wire::v1::warden_service_client::WardenServiceClient;
-use zeta_bft::wire::{Proto, v1};
-use zeta_bft::{clock, config, keys};
+use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent};
+use zeta_bft_core::protocol::evidence::{Activity, UnitState};
+use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
+use zeta_bft_core::protocol::statement::{Envelope, Session, SessionRequest};
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Nonce, PersonaId, SubjectName};
+use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
+use zeta_bft_core::wire::Proto;
+use zeta_bft_host::clock;
+use zeta_bft_net::v1::submit_request::Submission;
+use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
+use zeta_bft_net::{keys, v1};
+use zeta_bft_paging::courier::Courier;
+use zeta_bft_warden::OpenJournal;
 
 const INVOCATION: InvocationId = InvocationId([7; 16]);
 
@@ -58,10 +59,6 @@ impl Backend for StubManager {
     async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {
         panic!("nobody voted for {permit:?}");
     }
-
-    async fn page(&self, _: &Page) -> Result<(), BackendError> {
-        Ok(())
-    }
 }
 
 fn otto() -> PersonaId {
@@ -84,15 +81,17 @@ async fn with_warden_on(
     test: impl AsyncFnOnce(&Node, WardenServiceClient<Channel>),
 ) {
     let node = Node::new();
-    let mut settings = config::load(&node.paths).unwrap();
+    let mut settings = zeta_bft_config::load(&node.paths).unwrap();
     Arc::make_mut(&mut settings.policy).subjects.get_mut(&SubjectName::agent(&otto())).unwrap().uid = uid;
-    let roster = config::roster::load(&node.paths.roster(), &Proto).unwrap();
+    let roster = zeta_bft_config::roster::load(&node.paths.roster(), &Proto).unwrap();
     let key = keys::load(&node.paths.warden_key()).unwrap();
     let journal = OpenJournal::open(&node.paths, &key).unwrap();
     let subjects = settings.policy.subjects.keys().cloned().collect();
     let backend = StubManager { unit_of, subjects, watchers: Mutex::default() };
     let (stop, stopped) = oneshot::channel::<()>();
-    let warden = warden::run(settings, roster, key, journal, backend, async {
+    let courier = Courier::new((), |(), _| async { Ok(()) });
+    let settings = zeta_bft::commands::warden_settings(settings, courier);
+    let warden = zeta_bft_warden::run(settings, roster, key, journal, backend, async {
         let _ = stopped.await;
     });
     let testing = async {
@@ -127,8 +126,8 @@ async fn until_rejected(node: &Node, reason: &str) {
 #[tokio::test]
 async fn an_agent_gets_a_session_and_every_subjects_episode() {
     with_warden(async |node, mut warden| {
-        let roster = config::roster::load(&node.paths.roster(), &Proto).unwrap();
-        let settings = config::load(&node.paths).unwrap();
+        let roster = zeta_bft_config::roster::load(&node.paths.roster(), &Proto).unwrap();
+        let settings = zeta_bft_config::load(&node.paths).unwrap();
         let persona_key = keys::load(&node.paths.persona_key(&otto())).unwrap();
         let session_key = SigningKey::from_seed(&[9; 32]);
         // Wait until the warden is ready, because it issues nonces only after its first journal record is on disk.
@@ -159,7 +158,7 @@ async fn an_agent_gets_a_session_and_every_subjects_episode() {
         while heard.len() < settings.policy.subjects.len() {
             let statement = episodes.message().await.unwrap().unwrap().statement.unwrap();
             let envelope = Envelope::try_from(statement).unwrap();
-            let episode = envelope.open::<zeta_bft::protocol::statement::EpisodeStatement>(&key, &Proto).unwrap();
+            let episode = envelope.open::<zeta_bft_core::protocol::statement::EpisodeStatement>(&key, &Proto).unwrap();
             heard.insert(episode.subject.clone());
         }
         assert!(heard.iter().eq(settings.policy.subjects.keys()));

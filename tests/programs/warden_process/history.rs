@@ -1,10 +1,10 @@
 //! Tests the `history` and `verify` commands across a journal compaction by a real warden.
 
 use crate::node::Node;
-use zeta_bft::journal::Journal;
-use zeta_bft::protocol::record::{OperatorOrder, Record};
-use zeta_bft::protocol::statement::Codec as _;
-use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::record::{OperatorOrder, Record};
+use zeta_bft_core::protocol::statement::Codec as _;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_journal::Journal;
 
 /// Appends `release` records dated 1970, enough to make the next warden compact the journal.
 fn grow_journal(node: &Node) {

@@ -5,14 +5,13 @@ mod agents;
 mod history;
 mod memory;
 mod node;
-mod older_clients;
 mod rotation;
 mod scrape;
 
 use node::{LIMIT, Node, until};
 use tokio::io::AsyncReadExt as _;
 use tonic::Code;
-use zeta_bft::wire::v1;
+use zeta_bft_net::v1;
 
 async fn await_journal_page(node: &Node) {
     let series = "zeta_bft_pages_total{cause=\"journal\"} 1";
@@ -93,7 +92,7 @@ async fn a_second_warden_on_one_directory_is_refused_and_the_first_keeps_running
     let (code, said) = node.refused();
     assert_eq!(code, Some(1));
     assert!(said.contains("is locked by another warden"), "{said}");
-    assert_eq!(node.quorum().await.status, "lost");
+    assert_eq!(&*node.quorum().await.status, "lost");
 }
 
 #[tokio::test]
@@ -112,7 +111,7 @@ async fn a_warden_with_a_damaged_journal_pauses_all_repairs_and_does_not_write_t
 
     let mut warden = node.start();
     let view = node.quorum().await;
-    assert!(view.subjects.iter().all(|subject| subject.state == "held"), "{:?}", view.subjects);
+    assert!(view.subjects.iter().all(|subject| &*subject.state == "held"), "{:?}", view.subjects);
     assert!(view.subjects.iter().all(|subject| subject.held_by.as_deref() == Some("journal")));
     assert!(view.notes[0].contains("the journal is damaged"), "{:?}", view.notes);
     assert!(view.notes[1].contains("restore the journal"), "{:?}", view.notes);
@@ -154,7 +153,7 @@ async fn a_failed_journal_write_pauses_all_repairs_until_its_marker_file_is_remo
 async fn a_journal_failure_marker_from_another_boot_is_ignored() {
     let node = Node::new();
     std::fs::create_dir_all(node.paths.journal_failure().parent().unwrap()).unwrap();
-    let another = zeta_bft::protocol::types::BootId::default();
+    let another = zeta_bft_core::protocol::types::BootId::default();
     std::fs::write(node.paths.journal_failure(), format!("{another}\ncannot write the journal")).unwrap();
     let _warden = node.start();
     node.booted().await;

@@ -105,7 +105,7 @@ async fn unfinished_messages_use_bounded_memory() {
     let warden = node.start();
     node.booted().await;
     let agent = node.start_other(&["agent", "--persona", "otto"]);
-    let otto = zeta_bft::protocol::types::PersonaId::new("otto").unwrap();
+    let otto = zeta_bft_core::protocol::types::PersonaId::new("otto").unwrap();
 
     let [agents, inspect, peers] =
         [node.paths.warden_socket(), node.paths.inspect_socket(), node.paths.agent_socket(&otto)];

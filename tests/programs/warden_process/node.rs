@@ -6,14 +6,14 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use zeta_bft::config::default_up_toml;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::grpc::client::{Connection, connect};
-use zeta_bft::setup::initialise;
-use zeta_bft::wire::v1;
-use zeta_bft::wire::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft::wire::v1::operator_service_client::OperatorServiceClient;
-use zeta_bft::wire::v1::warden_service_client::WardenServiceClient;
+use zeta_bft_config::default_up_toml;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::{UnixConnection, connect};
+use zeta_bft_net::v1;
+use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_net::v1::operator_service_client::OperatorServiceClient;
+use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
+use zeta_bft_setup::initialise;
 
 pub type Channel = tonic::transport::Channel;
 
@@ -271,7 +271,7 @@ pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
     tokio::time::timeout(LIMIT, wait).await.expect("it never came to hold");
 }
 
-pub async fn connected(socket: &Path) -> Connection {
+pub async fn connected(socket: &Path) -> UnixConnection {
     let attempt = async {
         loop {
             if let Ok(connection) = connect(socket).await {

@@ -3,9 +3,8 @@
 use crate::node::Node;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use zeta_bft::keys;
-use zeta_bft::protocol::types::PersonaId;
-use zeta_bft::wire::v1;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_net::{keys, v1};
 
 fn new_key(path: &Path) {
     std::fs::remove_file(path).unwrap();

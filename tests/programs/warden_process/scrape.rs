@@ -3,9 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use zeta_bft::http::{self, Bound, Health, HttpError};
-use zeta_bft::metrics::{Exposition, WrapperMetrics};
-use zeta_bft::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::http;
+use zeta_bft_net::http::{DaemonHealth, HttpError, HttpServer, IfPortBusy};
+use zeta_bft_wrapper::WrapperMetrics;
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
@@ -26,19 +28,20 @@ async fn get(addr: SocketAddr, path: &'static str, accept: &'static str) -> Stri
     tokio::task::spawn_blocking(move || request(addr, &text)).await.expect("no panic")
 }
 
-async fn serve(announce: PathBuf, health: &Health) -> (Bound, tokio::sync::oneshot::Sender<()>) {
+async fn serve(announce: PathBuf, health: &DaemonHealth) -> (HttpServer, tokio::sync::oneshot::Sender<()>) {
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let shutdown = async move {
         let _ = stopped.await;
     };
-    let bound = http::serve(LOOPBACK, announce, metrics(), health.clone(), shutdown).await;
+    let bound =
+        http::serve(LOOPBACK, IfPortBusy::Fail, announce, http::routes(metrics(), health.clone()), shutdown).await;
     (bound.expect("a free port"), stop)
 }
 
 #[tokio::test]
 async fn a_scraper_gets_the_format_it_asks_for() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, _stop) = serve(dir.path().join("run/x.metrics"), &Health::starting()).await;
+    let (bound, _stop) = serve(dir.path().join("run/x.metrics"), &DaemonHealth::starting()).await;
     let text = get(bound.addr, "/metrics", "*/*").await;
     assert!(text.starts_with("HTTP/1.1 200"), "{text}");
     assert!(text.contains("content-type: text/plain; version=0.0.4; charset=utf-8\r\n"), "{text}");
@@ -52,7 +55,7 @@ async fn a_scraper_gets_the_format_it_asks_for() {
 #[tokio::test]
 async fn livez_and_readyz_answer_503_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
-    let health = Health::starting();
+    let health = DaemonHealth::starting();
     let (bound, _stop) = serve(dir.path().join("x.metrics"), &health).await;
     assert!(get(bound.addr, "/livez", "*/*").await.starts_with("HTTP/1.1 200"));
     let answer = get(bound.addr, "/readyz", "*/*").await;
@@ -70,7 +73,7 @@ async fn livez_and_readyz_answer_503_with_a_reason() {
 async fn the_bound_address_is_written_to_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let announce = dir.path().join("warden.metrics");
-    let (bound, _stop) = serve(announce.clone(), &Health::starting()).await;
+    let (bound, _stop) = serve(announce.clone(), &DaemonHealth::starting()).await;
     assert_ne!(bound.addr.port(), 0);
     assert_eq!(std::fs::read_to_string(announce).unwrap().trim().parse::<SocketAddr>().unwrap(), bound.addr);
 }
@@ -82,7 +85,7 @@ async fn an_unwritable_address_file_does_not_stop_the_server() {
     std::fs::create_dir(dir.path().join("x.metrics.new")).unwrap();
     std::fs::write(dir.path().join("x.metrics"), "127.0.0.1:1\n").unwrap();
     for announce in [dir.path().join("x.metrics"), PathBuf::from("/proc/nowhere/x.metrics")] {
-        let (bound, _stop) = serve(announce.clone(), &Health::starting()).await;
+        let (bound, _stop) = serve(announce.clone(), &DaemonHealth::starting()).await;
         assert!(get(bound.addr, "/livez", "*/*").await.starts_with("HTTP/1.1 200"));
         assert!(!announce.exists(), "an earlier address would mislead");
     }
@@ -91,8 +94,14 @@ async fn an_unwritable_address_file_does_not_stop_the_server() {
 #[tokio::test]
 async fn an_address_in_use_is_an_error_that_names_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, _stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
-    let again = http::serve(bound.addr, dir.path().join("y"), metrics(), Health::starting(), std::future::pending());
+    let (bound, _stop) = serve(dir.path().join("x.metrics"), &DaemonHealth::starting()).await;
+    let again = http::serve(
+        bound.addr,
+        IfPortBusy::Fail,
+        dir.path().join("y"),
+        http::routes(metrics(), DaemonHealth::starting()),
+        std::future::pending(),
+    );
     let error = again.await.expect_err("the port is taken");
     assert!(matches!(error, HttpError::Bind { addr, .. } if addr == bound.addr));
     assert!(error.to_string().contains(&bound.addr.to_string()), "{error}");
@@ -102,15 +111,17 @@ async fn an_address_in_use_is_an_error_that_names_it() {
 #[tokio::test]
 async fn a_taken_port_is_bound_in_the_background_once_it_is_free() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
+    let (bound, stop) = serve(dir.path().join("x.metrics"), &DaemonHealth::starting()).await;
     let announce = dir.path().join("y.metrics");
     let metrics = metrics();
-    let health = Health::starting();
+    let health = DaemonHealth::starting();
     let (stop_waiting, stopped) = tokio::sync::oneshot::channel::<()>();
     let shutdown = async move {
         let _ = stopped.await;
     };
-    let waiting = http::serve_when_free(bound.addr, announce.clone(), metrics, health, shutdown).await.expect("waits");
+    let waiting = http::serve(bound.addr, IfPortBusy::Retry, announce.clone(), http::routes(metrics, health), shutdown)
+        .await
+        .expect("waits");
     assert!(!announce.exists());
     drop(stop);
     bound.task.await.expect("no panic");
@@ -125,7 +136,7 @@ async fn a_taken_port_is_bound_in_the_background_once_it_is_free() {
 #[tokio::test]
 async fn an_unfinished_request_does_not_delay_shutdown() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
+    let (bound, stop) = serve(dir.path().join("x.metrics"), &DaemonHealth::starting()).await;
     let mut slow = TcpStream::connect(bound.addr).unwrap();
     slow.write_all(b"GET /metrics HTTP/1.1\r\nHost:").unwrap();
     assert!(get(bound.addr, "/livez", "*/*").await.starts_with("HTTP/1.1 200"));
@@ -136,7 +147,7 @@ async fn an_unfinished_request_does_not_delay_shutdown() {
 #[tokio::test]
 async fn idle_connections_do_not_block_a_scrape() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, _stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
+    let (bound, _stop) = serve(dir.path().join("x.metrics"), &DaemonHealth::starting()).await;
     let idle: Vec<_> = (0..100).map(|_| TcpStream::connect(bound.addr).unwrap()).collect();
     let answer = tokio::time::timeout(std::time::Duration::from_secs(30), get(bound.addr, "/livez", "*/*")).await;
     assert!(answer.expect("nobody waits for the life of a connection").starts_with("HTTP/1.1 200"));
@@ -146,7 +157,7 @@ async fn idle_connections_do_not_block_a_scrape() {
 #[tokio::test]
 async fn an_http_2_client_is_disconnected_even_if_its_preface_is_split() {
     let dir = tempfile::tempdir().unwrap();
-    let (bound, _stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
+    let (bound, _stop) = serve(dir.path().join("x.metrics"), &DaemonHealth::starting()).await;
     let addr = bound.addr;
 
     let said = |parts: &'static [&'static [u8]]| async move {

@@ -34,15 +34,13 @@ fn prose(document: &str) -> String {
     document.split("```").step_by(2).collect()
 }
 
-/// The anchors that GitHub gives a document's headings, and those written as `<a id="NAME">`.
+/// The anchors that GitHub gives a document's headings.
 fn anchors(document: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
     };
-    let prose = prose(document);
-    let written = prose.split("<a id=\"").skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned);
-    prose.lines().filter(|line| line.starts_with('#')).map(anchor).chain(written).collect()
+    prose(document).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
 }
 
 /// The targets of a document's relative links and images.
@@ -93,18 +91,7 @@ fn the_index_links_to_every_page_of_the_manual() {
 
     for page in files("md").iter().filter(|page| page.parent() == Some(&manual) && **page != index) {
         let is_linked = linked.iter().any(|link| manual.join(link) == *page);
-        assert_ne!(is_linked, read(page).starts_with("This page has moved"), "{}", page.display());
-    }
-}
-
-#[test]
-fn every_address_that_a_release_printed_still_resolves() {
-    let addresses = read(&repository().join("tests/fixtures/released/manual-addresses.txt"));
-    let addresses: Vec<_> = addresses.lines().filter(|line| !line.starts_with('#')).collect();
-
-    assert!(addresses.len() > 30, "{addresses:?}");
-    for address in addresses {
-        assert!(resolves(&repository().join("README.md"), address), "{address}");
+        assert!(is_linked, "{}", page.display());
     }
 }
 
@@ -117,46 +104,6 @@ fn every_page_that_a_hint_names_exists() {
     assert!(pages.len() > 15, "{pages:?}");
     for page in pages {
         assert!(repository().join("docs").join(page).is_file(), "{page}");
-    }
-}
-
-#[test]
-fn the_security_page_keeps_the_anchors_that_released_pages_link_to() {
-    let found = anchors(&read(&repository().join("SECURITY.md")));
-    let released = [
-        "a-personas-brief",
-        "diagnosis",
-        "guard-posts",
-        "masking",
-        "runbooks",
-        "sandboxes",
-        "the-fleet",
-        "the-status-page",
-        "trust",
-        "what-runs-as-root",
-    ];
-
-    for anchor in released {
-        assert!(found.contains(&anchor.to_owned()), "{anchor}");
-    }
-}
-
-#[test]
-fn the_page_of_metrics_keeps_the_released_anchors_of_the_rules_for_pages() {
-    let found = anchors(&read(&repository().join("docs/metrics.md")));
-    let released = [
-        "command",
-        "pages",
-        "retries",
-        "severity-and-timing",
-        "webhook",
-        "what-a-page-says",
-        "when-a-page-resolves",
-        "when-a-problem-pages",
-    ];
-
-    for anchor in released {
-        assert!(found.contains(&anchor.to_owned()), "{anchor}");
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{all_sources, import_graph, refuse};
 
 const STAGES: [&str; 6] = ["settings", "log", "collector", "probes", "decision", "advice"];
 /// The modules that may use every stage.
-const DRIVERS: [&str; 4] = ["sampler", "diagnose", "inspect", "compat"];
+const DRIVERS: [&str; 3] = ["sampler", "diagnose", "inspect"];
 
 /// A module's place in the order. `None` for another crate's. The crate's root comes last, because it re-exports from any stage.
 fn rank(module: &str) -> Option<usize> {

@@ -36,10 +36,7 @@ fn sources(directory: &str) -> Vec<Source> {
 }
 
 fn without_comments(text: &str) -> String {
-    // Drop the lines marked `// released path`. Such a re-export only keeps an old public path working, and does not
-    // count as a dependency.
-    let lines = text.lines().filter(|line| !line.ends_with("// released path"));
-    lines.map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
+    text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 
 /// The sources at or below each of these paths.
@@ -174,29 +171,8 @@ fn import_graph() -> imports::Graph {
 }
 
 #[test]
-fn production_code_does_not_import_the_compatibility_modules() {
-    let graph = import_graph();
-    let released: Vec<_> = graph.keys().filter_map(|module| module.strip_prefix("top::compat_core::")).collect();
-    assert!(released.contains(&"protocol"), "{released:?}");
-    for source in sources("src").iter().filter(|source| !source.name.starts_with("src/compat")) {
-        for path in imports::paths(&source.code).iter().filter_map(|path| path.strip_prefix("crate::")) {
-            let module = path.split("::").next().unwrap();
-            let is_own = !module.starts_with("compat") && graph.contains_key(&format!("top::{module}"));
-            assert!(is_own, "{} uses the released path crate::{path}", source.name);
-        }
-    }
-
-    let is_adapter = |source: &Source| source.name.contains("/compat") || source.name.ends_with("/net/build.rs");
-    for source in sources("crates").iter().filter(|source| !is_adapter(source)) {
-        assert!(!source.code.contains("compat::"), "{} uses a compatibility module", source.name);
-    }
-}
-
-#[test]
 fn there_are_no_import_cycles() {
-    let mut graph = import_graph();
-    // Leave out the compatibility modules, which only re-export each other.
-    graph.retain(|module, _| !module.starts_with("top::compat"));
+    let graph = import_graph();
     assert_eq!(imports::cyclic_edges(&imports::between_siblings(&graph)), [""; 0]);
 }
 
@@ -241,7 +217,7 @@ fn the_k3s_reference_lists_exactly_the_built_in_rules() {
     let first_cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     let told: BTreeSet<&str> =
         first_cells.flat_map(|cell| cell.split('`')).filter(|name| !name.trim().is_empty()).collect();
-    let table = zeta_bft::observe::k3s::table::Table::built_in();
+    let table = zeta_bft_k3s::settings::rules::RuleTable::built_in();
     let known: BTreeSet<&str> = table.rows().iter().map(|row| row.name.as_str()).collect();
     assert_eq!(told, known);
 }

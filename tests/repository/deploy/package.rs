@@ -128,7 +128,7 @@ fn the_program_is_position_independent_and_has_full_relro() {
 }
 
 #[test]
-fn without_the_root_program_the_package_links_to_zeta_bft_and_the_build_warns() {
+fn no_package_is_built_without_the_root_program() {
     if !are_installed(&["dpkg-deb", "strip"]) {
         return;
     }
@@ -140,9 +140,7 @@ fn without_the_root_program_the_package_links_to_zeta_bft_and_the_build_warns() 
         .arg(binary)
         .arg("--output")
         .arg(dir.path()));
-    assert!(built.status.success() && text(&built.stderr).contains("warning: there is no zeta-bft-root"), "{built:?}");
-    let listed = run(Command::new("dpkg-deb").arg("--contents").arg(text(&built.stdout).trim_end()));
-    assert!(text(&listed.stdout).contains("./usr/bin/zeta-bft-root -> zeta-bft\n"), "{listed:?}");
+    assert!(!built.status.success() && text(&built.stderr).contains("there is no zeta-bft-root beside"), "{built:?}");
 }
 
 /// A constructed arm64 program that only exits stands in for zeta-bft.

@@ -4,7 +4,7 @@ use crate::shipped::{read, text};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
-use zeta_bft::wire::v1::{PersonaView, QuorumView};
+use zeta_bft_net::v1::{PersonaView, QuorumView};
 
 const AGENTS: [&str; 3] = ["zeta-bft-agent@lior.service", "zeta-bft-agent@otto.service", "zeta-bft-agent@vera.service"];
 const HAND: &str = "zeta-bft-hand.service";

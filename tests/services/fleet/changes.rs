@@ -71,7 +71,6 @@ fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
     let a = &fleet.nodes["a"];
     let b = &fleet.nodes["b"];
     wait_until("c is missed", || a.has_paged("fleet_stale", "silent: c") && a.has_paged("fleet_etcd_member", "c is"));
-    assert!(a.state().saw_silence_header);
     a.set(true, true);
     wait_until("a waits", || a.is_blocked_by("c has held slot server/0"));
     fleet.refuses("retire", &["c"], "make sure that the machine is off");

@@ -67,8 +67,9 @@ fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
     // Give node b three problems: a client certificate with ten days left, no CA, and an etcd without TLS.
     let mut b = Node::new("b", &etcd.table("").replace("http://", "https://"));
     let mut params = rcgen::CertificateParams::default();
-    params.not_after =
-        rcgen::date_time_ymd(1970, 1, 1) + zeta_bft::clock::unix() + Duration::from_secs(10 * 86_400 + 3600);
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1)
+        + zeta_bft_host::clock::since_unix_epoch()
+        + Duration::from_secs(10 * 86_400 + 3600);
     let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
     std::fs::create_dir(b.file("etc/fleet")).unwrap();
     std::fs::write(b.file("etc/fleet/client.crt"), certificate.pem()).unwrap();

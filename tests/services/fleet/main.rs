@@ -4,7 +4,6 @@
 mod changes;
 mod cluster;
 mod committee;
-mod older;
 mod released;
 mod restricted;
 mod setup;

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use testkit::local::Node;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
-use zeta_bft::clock;
-use zeta_bft::grpc::server::serve;
-use zeta_bft::wire::v1;
-use zeta_bft::wire::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer};
-use zeta_bft::wire::v1::inspect_service_server::{InspectService, InspectServiceServer};
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, serve};
+use zeta_bft_net::v1;
+use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer};
+use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer};
 
 #[derive(Debug, Default)]
 pub struct State {
@@ -21,8 +21,6 @@ pub struct State {
     pub alerts: Vec<v1::FleetAlert>,
     /// The alerts that the fleet process's last report marked as cleared.
     pub cleared: Vec<String>,
-    /// Whether a report had the header from which an older warden learns of a newly silent node.
-    pub saw_silence_header: bool,
 }
 
 #[derive(Clone, Default)]
@@ -50,7 +48,8 @@ impl K3sNode {
         let routes = routes.add_service(InspectServiceServer::new(warden.clone()));
         std::thread::spawn(move || {
             tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-                let _servers = sockets.map(|socket| serve(&socket, 0o600, [], &[], routes.clone()).unwrap());
+                let _servers =
+                    sockets.map(|socket| serve(&socket, 0o600, [], &[], routes.clone(), KEEP_ALIVE).unwrap());
                 std::future::pending::<()>().await;
             });
         });
@@ -87,7 +86,7 @@ impl K3sNode {
 #[tonic::async_trait]
 impl FleetGateService for Warden {
     async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
-        let (headers, _, report) = request.into_parts();
+        let report = request.into_inner();
         let at_ns = clock::now().as_nanos();
         let mut state = self.0.lock().unwrap();
         if state.wants_slot && report.grant.is_some_and(|grant| at_ns < grant.until_ns) {
@@ -97,7 +96,6 @@ impl FleetGateService for Warden {
         state.blocker = report.blocker.unwrap_or_default();
         state.alerts.extend(report.alerts);
         state.cleared = report.cleared;
-        state.saw_silence_header |= headers.contains_key("zeta-bft-newest-silence");
         Ok(Response::new(v1::FleetGate {
             at_ns,
             episode: 1 << 32 | 7,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use testkit::repository;
-use zeta_bft::config::paths::Paths;
-use zeta_bft::config::{self, Settings};
-use zeta_bft::protocol::policy::{Action, Consent, Mode};
-use zeta_bft::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::{Action, Consent, Mode};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::paths::Paths;
 
 /// A configuration that sets every option.
 pub const EVERYTHING: &str = r#"{
@@ -106,7 +106,7 @@ pub const EVERYTHING: &str = r#"{
 /// Parses the text of node.toml as zeta-bft does.
 pub fn settings(node_toml: &str) -> Settings {
     let paths = Paths::below(Path::new("/nowhere"));
-    config::parse(node_toml, "node.toml", &paths).unwrap_or_else(|error| panic!("{node_toml}\n{error}"))
+    zeta_bft_config::parse(node_toml, "node.toml", &paths).unwrap_or_else(|error| panic!("{node_toml}\n{error}"))
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     let shipped = std::fs::read_to_string(repository().join("deploy/node.toml")).unwrap();
     let plain = settings(&node("{ zeta.bft.active = true; }").node_toml());
     let otto = &plain.policy.subjects[&SubjectName::new("otto").unwrap()];
-    assert_eq!(otto.ladder, zeta_bft::protocol::policy::Policy::persona_ladder(), "no rollback without `harness`");
+    assert_eq!(otto.ladder, zeta_bft_core::protocol::policy::Policy::persona_ladder(), "no rollback without `harness`");
     let commands: Vec<_> = plain.personas.values().map(|persona| persona.command[..2].join(" ")).collect();
     assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
     let presets = r#"{ zeta.bft = { active = true; node = "node";
@@ -236,7 +236,7 @@ fn every_nix_option_reaches_the_parsed_settings() {
     assert_eq!(subject("tunnel").ladder[0].action, Action::MoveAside { path: "/var/lib/rancher/k3s/agent/x".into() });
     assert_eq!(settings.policy.node_per_day, 25);
     assert_eq!(settings.policy.timing.hang.patience, Duration::from_millis(700));
-    assert_eq!(settings.page.unwrap().limit, Duration::from_secs(30));
+    assert_eq!(settings.page.command.unwrap().limit, Duration::from_secs(30));
     let tcp = &settings.tcp[&PersonaId::new("otto").unwrap()];
     assert_eq!((tcp.listen.to_string(), tcp.address.to_string()), ("0.0.0.0:9700".into(), "10.88.0.2:9700".into()));
     assert_eq!(
@@ -255,7 +255,8 @@ fn every_nix_option_reaches_the_parsed_settings() {
 /// Lists the valid keys of a config table. `invalid` is TOML with an unknown key in that table, for which zeta-bft's
 /// error message names all the valid ones.
 fn known(invalid: &str) -> BTreeSet<String> {
-    let error = config::parse(invalid, "node.toml", &Paths::below(Path::new("/nowhere"))).unwrap_err().to_string();
+    let error =
+        zeta_bft_config::parse(invalid, "node.toml", &Paths::below(Path::new("/nowhere"))).unwrap_err().to_string();
     let (_, expected) = error.split_once("expected ").unwrap_or_else(|| panic!("{error}"));
     expected.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
@@ -339,7 +340,7 @@ fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
     for configuration in ["{ zeta.bft.active = true; }", EVERYTHING] {
         let node = node(configuration);
         let rule = &node.0["etc"]["polkit-1/rules.d/49-zeta-bft.rules"];
-        assert_eq!(rule["text"].as_str().unwrap(), config::polkit::rule());
+        assert_eq!(rule["text"].as_str().unwrap(), zeta_bft_config::polkit::rule());
         assert_eq!((&rule["mode"], &node.0["polkit"]["enable"]), (&"0644".into(), &true.into()));
     }
 }

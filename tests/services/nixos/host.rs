@@ -36,7 +36,7 @@ fn assert_init_names(host_name: &str, expected: Option<&str>) {
     let dir = dir.path().join("node");
     let mut init = in_namespace();
     let output = init.arg(testkit::program()).arg("--dir").arg(&dir).arg("init").output().unwrap();
-    let written = std::fs::read_to_string(zeta_bft::config::paths::Paths::below(&dir).node_toml()).ok();
+    let written = std::fs::read_to_string(zeta_bft_host::paths::Paths::below(&dir).node_toml()).ok();
     assert_eq!(written.map(|toml| settings(&toml).node.to_string()).as_deref(), expected, "{output:?}");
 }
 

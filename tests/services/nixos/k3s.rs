@@ -9,9 +9,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use testkit::repository;
-use zeta_bft::config::k3s::K3sConfig;
-use zeta_bft::observe::k3s::{Credential, Role};
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::{ApiCredential, NodeRole};
 
 fn with(k3s: &str) -> Node {
     node(&format!("{{ networking.hostName = \"Box\"; zeta.bft = {{ active = true; node = \"n1\"; {k3s} }}; }}"))
@@ -34,16 +34,16 @@ fn manifests(node: &Node) -> BTreeMap<String, String> {
 fn the_k3s_subject_follows_the_role_and_uses_the_minted_credential() {
     let (k3s, unit) = configured(&with("k3s.enable = true;"));
     let observer = k3s.observer();
-    assert_eq!((observer.role, observer.address.port(), &*unit), (Role::Server, 6443, "k3s.service"));
+    assert_eq!((observer.role, observer.address.port(), &*unit), (NodeRole::Server, 6443, "k3s.service"));
     assert_eq!(observer.node.as_deref(), Some("box"), "k3s writes it small");
     assert_eq!(observer.ca, Path::new("/etc/zeta-bft/k3s/ca.crt"));
     let [certificate, key] = ["client.crt", "client.key"].map(|file| Path::new("/etc/zeta-bft/k3s").join(file));
-    assert_eq!(observer.credential, Credential::Certificate { certificate, key });
+    assert_eq!(observer.credential, ApiCredential::Certificate { certificate, key });
 
     // On NixOS a worker's unit is also named k3s.service.
     let agent = node("{ services.k3s.role = \"agent\"; zeta.bft = { active = true; k3s.enable = true; }; }");
     let (k3s, unit) = configured(&agent);
-    assert_eq!((k3s.role, k3s.observer().address.port(), &*unit), (Role::Agent, 6444, "k3s.service"));
+    assert_eq!((k3s.role, k3s.observer().address.port(), &*unit), (NodeRole::Agent, 6444, "k3s.service"));
     // The operator's own settings for the subject take precedence.
     let (k3s, _) = configured(&with(r#"k3s.enable = true; subjects.k3s = { node_name = "n7"; kube_proxy = false; };"#));
     assert_eq!((k3s.node.as_deref(), k3s.kube_proxy), (Some("n7"), false));

@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 use testkit::repository;
-use zeta_bft::metrics::{Format, WrapperMetrics};
-use zeta_bft::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_net::exposition::ExpositionFormat;
+use zeta_bft_wrapper::WrapperMetrics;
 
 const HAND: &str = "zeta-bft-hand.service";
 const WARDEN: &str = "zeta-bft-warden.service";
@@ -93,7 +94,7 @@ fn scrape(persona: &str, ticking: bool) -> String {
     if ticking {
         metrics.tick_began();
     }
-    metrics.exposition().render(Format::Text)
+    metrics.exposition().render(ExpositionFormat::Text)
 }
 
 fn problem(kind: &str, severity: &str, subject: Option<&str>) -> Value {

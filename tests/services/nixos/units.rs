@@ -5,7 +5,7 @@ use crate::nix::{Node, node, strings};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use testkit::repository;
-use zeta_bft::config::rung;
+use zeta_bft_policy::steps;
 
 const FIVE: &str = r#"{ zeta.bft = {
   active = true;
@@ -373,8 +373,9 @@ fn a_step_can_write_only_its_own_subjects_directories() {
     assert_eq!(drop_ins, expected.into());
 
     let known = settings(&node.node_toml());
-    let of_root: BTreeSet<_> =
-        rung::of_root(&known.policy).map(|(subject, number, _)| rung::unit(subject, number)).collect();
+    let of_root: BTreeSet<_> = zeta_bft_core::protocol::policy::steps_with_own_units(&known.policy)
+        .map(|(subject, number, _)| steps::root_unit_name(subject, number))
+        .collect();
     for name in drop_ins.keys() {
         assert!(of_root.contains(&format!("{name}.service")), "{name} is none of {of_root:?}");
     }

@@ -166,7 +166,7 @@ fn each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down
     write(&node, "etc/keys/page-alertmanager-url", &format!("{}\n\n{}\n", down.url("/"), up.url("/prefix")));
     let is_resolved = |body: &Value| {
         let ends_at: jiff::Timestamp = body[0]["endsAt"].as_str().unwrap().parse().unwrap();
-        ends_at.as_second().unsigned_abs() <= zeta_bft::clock::unix().as_secs()
+        ends_at.as_second().unsigned_abs() <= zeta_bft_host::clock::since_unix_epoch().as_secs()
     };
     let resolved = |alertmanager: &Webhook| alertmanager.accepted().iter().filter(|body| is_resolved(body)).count();
 

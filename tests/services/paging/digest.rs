@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use testkit::local::{Node, stays_true, wait_until};
 use testkit::webhook::Webhook;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// It makes `up` look at the schedule every few seconds.
@@ -116,7 +116,7 @@ fn a_digest_that_was_missed_is_sent_once_and_a_hanging_one_delays_no_page() {
     let node = crate::configure("a", "act", &keys);
 
     // The time of day is hours away, so that only the missed digest is due.
-    let time = jiff::Timestamp::from_second(clock::unix().as_secs().cast_signed() + 6 * 3600).unwrap();
+    let time = jiff::Timestamp::from_second(clock::since_unix_epoch().as_secs().cast_signed() + 6 * 3600).unwrap();
     let time = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%H:%M");
     let hangs = format!(
         "echo \"$ZETA_BFT_PAGE_STATUS\" >>{}; test $ZETA_BFT_PAGE_STATUS != digest || exec sleep 40; echo \"$*\"",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use testkit::local::{Node, wait_until};
 use testkit::process::kill;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 #[test]
 fn a_foreign_host_gets_metrics_but_not_the_page() {

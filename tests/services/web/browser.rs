@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The command that starts Chromium. Chromium reads commands from descriptor 3 and answers on descriptor 4. Name

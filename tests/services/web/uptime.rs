@@ -5,7 +5,7 @@ use crate::page::{assert_fits_a_phone, open};
 use crate::stage::committee;
 use serde_json::{Value, json};
 use testkit::local::Node;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;

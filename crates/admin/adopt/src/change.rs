@@ -35,7 +35,7 @@ struct AdoptionRecord {
 
 /// The digest of `bytes`, in lower-case hex.
 fn checksum(bytes: &[u8]) -> String {
-    data_encoding::HEXLOWER.encode(&Digest::of(bytes).0)
+    data_encoding::HEXLOWER.encode(&Digest::sha256(bytes).0)
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

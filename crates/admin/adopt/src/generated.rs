@@ -79,7 +79,7 @@ fn conf_d_file_text(
     let command = tick_command(paths, persona, tick);
     let duration_value = |duration| toml::Value::from(humantime::format_duration(duration).to_string());
     // Name the harness only if the command does not reveal it.
-    let harness = if Harness::of_command(&command).is_none() { tick.harness } else { None };
+    let harness = if Harness::from_command(&command).is_none() { tick.harness } else { None };
     // A generated script has its own `cd`.
     let working_dir = if matches!(tick.program, TickProgram::Command(_)) { tick.directory.as_deref() } else { None };
 

@@ -44,7 +44,7 @@ impl UnitPrivileges {
 /// The lines that `adopt` prints about the root access of `user`, which runs `units`. Empty if every check passed.
 pub async fn warning_lines(user: &str, units: &[UnitPrivileges]) -> Vec<String> {
     let file_system = FileSystemView::this();
-    let mut accounts = Accounts::of(&file_system).unwrap_or_default();
+    let mut accounts = Accounts::read(&file_system).unwrap_or_default();
     accounts.ask_for(user);
     let Some(account) = accounts.user(user) else {
         return vec![format!("Root access: not checked, because the user {user} was not found.")];
@@ -110,7 +110,7 @@ fn check_rights(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_doctor::sudoers::of_sudo;
+    use zeta_bft_doctor::sudoers::parse_sudo_rights;
     use zeta_bft_host::ownership::fixture::Tree;
 
     /// Renders the warning about root access for `user`, who runs both otto and lior. `unit_group` is an extra group
@@ -118,7 +118,8 @@ mod tests {
     fn plan(tree: Tree, user: &str, sudo_rule: Option<&str>, unit_group: &str) -> String {
         let accounts = Accounts::parse("root:x:0:0\nzeta:x:1000:100\nann:x:1001:100\n", "wheel:x:1:zeta\ndisk:x:6:\n");
         let account = accounts.user(user).unwrap();
-        let listed = |rule| of_sudo(&format!("User {user} may run the following commands on n:\n    {rule}\n"));
+        let listed =
+            |rule| parse_sudo_rights(&format!("User {user} may run the following commands on n:\n    {rule}\n"));
         let sudo = sudo_rule.and_then(listed).map(|rights| (user.to_owned(), rights)).into_iter().collect();
         let units = [("otto", ""), ("lior", unit_group)].map(|(persona, group)| UnitPrivileges {
             persona: PersonaId::new(persona).unwrap(),

@@ -113,12 +113,6 @@ pub(super) fn to_source(commands: &[SimpleCommand]) -> String {
     words.join(" ")
 }
 
-/// Quotes `text` as one shell word.
-pub(super) fn quote(text: &str) -> String {
-    let plain = !text.is_empty() && text.chars().all(|c| is_name_char(c) || "-./:,=@%+".contains(c));
-    if plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 /// Splits `script` into statements. Refuses syntax that this parser does not support.
 pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, AdoptionRefusal> {
     let mut parser = ShellParser { script, offset: 0 };

@@ -57,7 +57,7 @@ impl AdoptedTick {
         }
         let run = TickProgram::Command(command.to_vec());
         let shown = quote_words(command);
-        let harness = Harness::of_command(command);
+        let harness = Harness::from_command(command);
         Ok(Self {
             program: run,
             printable_command: shown,
@@ -100,7 +100,8 @@ impl AdoptedTick {
 }
 
 fn quote_words(words: &[String]) -> String {
-    words.iter().map(|word| shell::quote(word)).collect::<Vec<_>>().join(" ")
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.join(words.iter().map(String::as_str)).expect("only a NUL is refused, and that is allowed")
 }
 
 /// Where in the script a statement stands.
@@ -182,7 +183,7 @@ impl LoopAnalyser<'_> {
     /// The known CLI that `command` runs, either directly or through a launcher such as `env`.
     fn detect_harness(&self, command: &SimpleCommand) -> Option<Harness> {
         let words_to_check = if LAUNCHERS.contains(&program_name(command)) { usize::MAX } else { 1 };
-        command.argv().iter().take(words_to_check).find_map(|word| Harness::of_command(&[self.resolve_program(word)]))
+        command.argv().iter().take(words_to_check).find_map(|word| Harness::from_command(&[self.resolve_program(word)]))
     }
 
     /// The program that `word` names. Its variables are expanded if their values are known.

@@ -6,7 +6,7 @@ use super::edit::configured_value;
 use super::roster::{self, KeyOwner};
 use super::subject::NewSubject;
 use super::transaction::FileWrite;
-use super::{ChangeOptions, Failure, edit, io_failure, refusal};
+use super::{ChangeOptions, Failure, edit, refusal};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
@@ -21,7 +21,6 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_harness::{Harness, brief, preset};
-use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::keys;
 use zeta_bft_settings::platform::Platform;
@@ -173,13 +172,9 @@ impl ChangeDraft {
                 ));
             }
 
-            let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(io_failure("read", path))?;
-            // Keep the file's byte order mark, if it has one.
-            let byte_order_mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
-            let text = format!("{byte_order_mark}{}", new.text);
             writes.push(FileWrite::new(
                 path,
-                text.as_bytes(),
+                new.text.as_bytes(),
                 0o644,
                 format!("edit {}: {edit_description}", old.name),
             )?);

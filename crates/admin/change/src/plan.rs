@@ -294,8 +294,7 @@ fn reason_to_leave_stopped(draft: &ChangeDraft, persona: &PersonaId, request: &C
         Some(login) => login.search_path(),
         None => "/usr/local/bin:/usr/bin:/bin".into(),
     };
-    let is_installed = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
-    if is_installed {
+    if which::which_in(program, Some(path), "/").is_ok() {
         return None;
     }
     Some(format!("{persona} is not started, because `{program}` is not installed"))

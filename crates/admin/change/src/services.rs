@@ -58,12 +58,6 @@ impl DaemonControl {
         let manager = match paths.dir() {
             None if systemctl::is_systemd_running() => RunningServiceManager::Systemd,
             Some(_) if try_send_to_up(paths, &ControlRequest::List)?.is_some() => RunningServiceManager::Up,
-            Some(_) if std::os::unix::net::UnixStream::connect(paths.pid1_socket()).is_ok() => {
-                return Err(refusal(
-                    "the running `zeta-bft up` is an older version that cannot restart single processes",
-                    "stop it, run this command again, then start `up`",
-                ));
-            }
             _ => RunningServiceManager::Absent,
         };
         let needs_runbook_collector = settings.needs_checks_service();

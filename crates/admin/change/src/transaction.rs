@@ -55,7 +55,7 @@ impl FileWrite {
 fn read_file_digest(path: &Path) -> Result<Option<String>, Failure> {
     match files::read_regular(path, MAX_RECORD_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => Ok(Some(Digest::of(&read.map_err(io_failure("read", path))?).to_string())),
+        read => Ok(Some(Digest::sha256(&read.map_err(io_failure("read", path))?).to_string())),
     }
 }
 
@@ -147,7 +147,7 @@ impl ChangeTransaction {
             let found = read_file_digest(&write.path)?;
             if found == write.replaces {
                 remaining.push((write, bytes));
-            } else if found != Some(Digest::of(&bytes).to_string()) {
+            } else if found != Some(Digest::sha256(&bytes).to_string()) {
                 return Err(refusal(
                     format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
                     format!(

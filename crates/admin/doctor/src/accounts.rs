@@ -52,7 +52,7 @@ impl Accounts {
     }
 
     /// Reads `/etc/passwd` and `/etc/group`. Malformed lines are skipped, as in the C library.
-    pub fn of(file_system: &FileSystemView) -> Result<Self, FileReadError> {
+    pub fn read(file_system: &FileSystemView) -> Result<Self, FileReadError> {
         Ok(Self::parse(&file_system.read("/etc/passwd")?, &file_system.read("/etc/group")?))
     }
 

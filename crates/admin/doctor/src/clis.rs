@@ -48,7 +48,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
     let main_family = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {
         Some(model) => family_of_model(model),
         None => {
-            let choice = preset::adapter(cli).foreign_default.map(|model| format!(", which can choose {}", model.name));
+            let choice = cli.adapter().foreign_default.map(|model| format!(", which can choose {}", model.name));
             (default_model_vendor(cli), Some(format!("{}{}", cli.name(), choice.unwrap_or_default())))
         }
     };
@@ -64,7 +64,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
 pub fn cli_setup_notes(settings: &Settings) -> Vec<String> {
     let note = |(id, persona): (&PersonaId, &PersonaSettings)| {
         let cli = persona.cli()?;
-        let adapter = preset::adapter(cli);
+        let adapter = cli.adapter();
         let text = match adapter.note {
             Some(note) => note.to_owned(),
             None if adapter.stops_at_denial && !preset::grants_shell(cli, &persona.command) => format!(

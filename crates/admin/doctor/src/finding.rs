@@ -212,7 +212,7 @@ pub struct DoctorReport {
 
 impl DoctorReport {
     /// Collects and counts the findings of `sections`. A section without findings contributes its summary as a note.
-    pub fn of(sections: &[ReportSection]) -> Self {
+    pub fn from_sections(sections: &[ReportSection]) -> Self {
         let mut findings = Vec::new();
         for mut section in sections.iter().cloned() {
             if section.findings.is_empty() {
@@ -306,14 +306,14 @@ mod tests {
 
     #[test]
     fn a_group_of_checks_without_findings_prints_its_summary() {
-        let report = DoctorReport::of(&[ReportSection::new(CheckGroup::Clock).summed_up("synchronised")]);
+        let report = DoctorReport::from_sections(&[ReportSection::new(CheckGroup::Clock).summed_up("synchronised")]);
         assert_eq!(report.render(), "ok       clock: synchronised\nno problems found\n");
         assert_eq!(report.exit_code(), 0);
     }
 
     #[test]
     fn a_skipped_check_is_counted_but_does_not_affect_the_exit_code() {
-        let report = DoctorReport::of(&[ReportSection::skipped_whole(CheckGroup::Units, "no systemd here")]);
+        let report = DoctorReport::from_sections(&[ReportSection::skipped_whole(CheckGroup::Units, "no systemd here")]);
         assert_eq!(report.render(), "skipped  units: no systemd here\nno problems found; 1 not checked\n");
         assert_eq!(report.exit_code(), 0);
     }
@@ -322,9 +322,9 @@ mod tests {
     fn the_exit_code_is_that_of_the_worst_finding() {
         let mut section = ReportSection::new(CheckGroup::Users);
         section.warning("shared-uid", "zeta", "two share it", "give each its own");
-        assert_eq!(DoctorReport::of(&[section.clone()]).exit_code(), 1);
+        assert_eq!(DoctorReport::from_sections(&[section.clone()]).exit_code(), 1);
         section.error("user-missing", "zeta-otto", "there is no such user", "systemd-sysusers");
-        let report = DoctorReport::of(&[section]);
+        let report = DoctorReport::from_sections(&[section]);
         assert_eq!(report.exit_code(), 2);
         assert!(report.render().ends_with(
             "error    users: zeta-otto: there is no such user\n         fix: systemd-sysusers\n1 error, 1 warning\n"
@@ -335,7 +335,7 @@ mod tests {
     fn control_characters_in_findings_never_reach_the_terminal() {
         let mut section = ReportSection::new(CheckGroup::Rights);
         section.error("sudo", "a\u{1b}[2J", "b\nc", "d\u{7}");
-        let text = DoctorReport::of(&[section]).render();
+        let text = DoctorReport::from_sections(&[section]).render();
         assert!(!text.contains('\u{1b}') && !text.contains('\u{7}') && text.lines().count() == 3, "{text:?}");
     }
 

@@ -195,7 +195,7 @@ mod tests {
             &mut section,
         );
 
-        let report = crate::finding::DoctorReport::of(&[section]);
+        let report = crate::finding::DoctorReport::from_sections(&[section]);
         assert!(report.render().starts_with("warning  disk: node: /srv is 100% full"), "{report:?}");
         assert_eq!((report.findings.len(), report.exit_code()), (1, 0));
     }

@@ -108,7 +108,7 @@ pub struct FreeSpace {
 
 impl FreeSpace {
     /// Measures the file system that holds `path`.
-    pub fn of(path: &Path) -> Result<Self, FileReadError> {
+    pub fn measure(path: &Path) -> Result<Self, FileReadError> {
         let stat = rustix::fs::statvfs(path).map_err(std::io::Error::from)?;
         Ok(Self {
             bytes: stat.f_bavail.saturating_mul(stat.f_frsize),

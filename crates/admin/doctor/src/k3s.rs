@@ -388,7 +388,7 @@ impl K3sChecker<'_> {
     /// Checks that the agents' IP filters allow the other API servers, which the setting `others` lists.
     fn check_other_servers_allowed(&mut self, observer: &K3sSettings) {
         for agent in self.inputs.agents {
-            let filter = agent.said.map(IpFilter::of).unwrap_or_default();
+            let filter = agent.said.map(IpFilter::from_properties).unwrap_or_default();
             if let Some(blocked) = filter.list_blocked(observer.others.iter().map(std::net::SocketAddr::ip)) {
                 let text = format!(
                     "the unit's IP filter blocks {blocked} (listed in `others`). If half of `others` seem down, a \
@@ -428,7 +428,7 @@ impl K3sChecker<'_> {
         let all = addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
 
         for agent in self.inputs.agents {
-            let filter = agent.said.map(IpFilter::of).unwrap_or_default();
+            let filter = agent.said.map(IpFilter::from_properties).unwrap_or_default();
             if let Some(blocked) = filter.list_blocked(addresses.iter().copied()) {
                 let text = format!(
                     "the unit's IP filter blocks this worker's servers at {blocked}, so a k3s that is cut off from them \

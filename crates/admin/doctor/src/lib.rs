@@ -91,7 +91,7 @@ pub async fn examine_with_problems(
     let file_system = FileSystemView::this();
     let is_installed_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let loaded = config::load(paths);
-    let mut accounts = Accounts::of(&file_system);
+    let mut accounts = Accounts::read(&file_system);
     let settings = loaded.as_ref().ok();
     let mut daemon_users = DaemonUsers::default();
     if is_installed_node && let Ok(accounts) = &mut accounts {
@@ -321,7 +321,7 @@ pub async fn query_sudo_rights(
     }
     for (_, account) in daemon_users.accounts(accounts) {
         let answer = tools::read_output(&["sudo", "-n", "-l", "-U", &account.name]).await;
-        if let Some(rights) = answer.ok().and_then(|answer| sudoers::of_sudo(&answer)) {
+        if let Some(rights) = answer.ok().and_then(|answer| sudoers::parse_sudo_rights(&answer)) {
             rights_by_user.insert(account.name.clone(), rights);
         }
     }
@@ -345,7 +345,7 @@ async fn read_clocks() -> host::HostClocks {
 /// Checks the free space for zeta-bft's own files. Also reports the warden's disk problems, and the disks that no
 /// daemon can measure.
 fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem]) -> ReportSection {
-    let space = |path: &Path| (path.display().to_string(), host::FreeSpace::of(path));
+    let space = |path: &Path| (path.display().to_string(), host::FreeSpace::measure(path));
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
     let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(FileReadError::from);
     let mut section = host::check_disk_space(&spaces, &journal);

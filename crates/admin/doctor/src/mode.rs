@@ -146,7 +146,7 @@ mod tests {
             entry("vera", "OUTCOME", "2026-01-01T00:00:00Z"),
         ];
         let section = check(&settings("observe"), &asked(Ok(history)));
-        let report = DoctorReport::of(&[section]);
+        let report = DoctorReport::from_sections(&[section]);
         let text = report.render();
         assert!(text.contains("observe: repairs are disabled; 3 would have been made"), "{text}");
         assert!(text.contains("next: to enable repairs, run `zeta-bft mode act`"), "{text}");
@@ -179,7 +179,7 @@ mod tests {
     fn a_node_without_a_heartbeat_gets_a_warning_that_leaves_the_exit_code_at_0() {
         let mut node = Settings { paths: Paths::system(), ..settings("act") };
         node.page.command = Some(CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) });
-        let report = |node: &Settings| DoctorReport::of(&[check(node, &asked(Ok(Vec::new())))]);
+        let report = |node: &Settings| DoctorReport::from_sections(&[check(node, &asked(Ok(Vec::new())))]);
         assert!(report(&node).render().starts_with("warning  mode: page: no heartbeat"));
         assert_eq!(report(&node).exit_code(), 0);
 

@@ -23,7 +23,7 @@ pub struct AgentPort {
 impl AgentPort {
     /// Finds the users that listen on `address` in the agent's network namespace. `agent` identifies the process behind
     /// the agent's Unix socket. If it is `None`, our own namespace is searched.
-    pub fn of(address: SocketAddr, agent: Option<UCred>) -> Self {
+    pub fn find_listeners(address: SocketAddr, agent: Option<UCred>) -> Self {
         let pid = match agent.and_then(|agent| agent.pid()) {
             Some(pid) => pid.to_string(),
             None => "self".to_owned(),
@@ -126,7 +126,7 @@ mod tests {
         let _agent = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = tcp.local_addr().unwrap();
-        let info = async || AgentPort::of(address, Some(peer_credentials(&path).await.unwrap()));
+        let info = async || AgentPort::find_listeners(address, Some(peer_credentials(&path).await.unwrap()));
         assert_eq!(info().await, AgentPort { address, holders: Ok(vec![me]), served_by: Some(me) });
         drop(tcp);
         assert_eq!(info().await, AgentPort { address, holders: Ok(vec![]), served_by: Some(me) });

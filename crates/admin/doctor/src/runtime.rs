@@ -69,7 +69,7 @@ pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
             DaemonRole::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
             _ => None,
         };
-        let port = tcp_address.map(|address| AgentPort::of(address, peer.as_ref().ok().copied()));
+        let port = tcp_address.map(|address| AgentPort::find_listeners(address, peer.as_ref().ok().copied()));
 
         let connected = peer.map(drop);
         let scrape = match &connected {

@@ -46,7 +46,7 @@ pub struct SudoRights {
 }
 
 /// Parses the output of `LC_ALL=C sudo -l -U USER`. `None` if the format is not recognised.
-pub fn of_sudo(output: &str) -> Option<SudoRights> {
+pub fn parse_sudo_rights(output: &str) -> Option<SudoRights> {
     if output.contains("is not allowed to run sudo") {
         return Some(SudoRights::default());
     }
@@ -127,7 +127,7 @@ mod tests {
         let output = "Matching Defaults entries for zeta-otto on node:\n    env_reset, secure_path=/usr/bin\\:/bin\n\n\
                     User zeta-otto may run the following commands on node:\n    (ALL : ALL) ALL\n    (root) NOPASSWD: \
                     /usr/bin/systemctl restart k3s, /bin/true\n    (ann) /bin/id\n";
-        let found = of_sudo(output).unwrap().rights;
+        let found = parse_sudo_rights(output).unwrap().rights;
         let shown: Vec<_> = found.iter().map(|r| (r.command.as_str(), r.nopasswd, r.as_root())).collect();
         let wanted = [
             ("ALL", false, true),
@@ -137,8 +137,8 @@ mod tests {
         ];
         assert_eq!(shown, wanted);
         let none = "User zeta-otto is not allowed to run sudo on node.\n";
-        assert_eq!(of_sudo(none), Some(SudoRights::default()));
-        assert_eq!(of_sudo("sudo: something else"), None);
+        assert_eq!(parse_sudo_rights(none), Some(SudoRights::default()));
+        assert_eq!(parse_sudo_rights("sudo: something else"), None);
     }
 
     proptest! {
@@ -146,7 +146,7 @@ mod tests {
         fn the_sudo_output_parser_never_panics(
             text in "([#@%+!\\\\\"(),:=A-Z \n]|zeta-otto|NOPASSWD|é){0,60}"
         ) {
-            let _ = of_sudo(&format!("User x may run the following commands on y:\n{text}"));
+            let _ = parse_sudo_rights(&format!("User x may run the following commands on y:\n{text}"));
         }
     }
 }

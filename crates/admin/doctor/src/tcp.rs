@@ -62,7 +62,7 @@ fn check_agent_certificate(
 ) -> Option<TlsMaterial> {
     let path = settings.paths.tls_certificate(persona.as_str());
     let subject = path.display().to_string();
-    let tls_paths = TlsPaths::of_agent(&settings.paths, persona);
+    let tls_paths = TlsPaths::for_agent(&settings.paths, persona);
     let read = TlsMaterial::read(&tls_paths).and_then(|material| {
         if let Some(member) = roster.and_then(|roster| roster.member(persona)) {
             material.check_own(&member.key, &tls_paths)?;
@@ -156,7 +156,7 @@ pub fn check_ip_filters(
         let SubjectKind::Agent(persona) = &policy.kind else { continue };
         let unit = &policy.unit;
         // Skip a unit that systemd did not list, because the `units` check already reports it.
-        let Some(filter) = properties_by_unit.get(unit).map(IpFilter::of) else { continue };
+        let Some(filter) = properties_by_unit.get(unit).map(IpFilter::from_properties) else { continue };
 
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
         let blocked = filter.list_blocked(others.map(|(_, tcp)| tcp.address.ip()));
@@ -211,7 +211,7 @@ mod tests {
 
     fn certified(more: &str, life: Duration) -> (tempfile::TempDir, Settings, Arc<Roster>) {
         let (dir, settings, roster) = node(more);
-        let (ca, _) = Ca::of(&settings.paths, &roster, &settings.paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&settings.paths, &roster, &settings.paths.ca_key()).unwrap();
         ca.certify_agents(&settings.paths, &roster, life).unwrap();
         std::fs::rename(settings.paths.ca_key(), dir.path().join("offline")).unwrap();
         (dir, settings, roster)

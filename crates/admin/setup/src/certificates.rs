@@ -54,7 +54,11 @@ impl Ca {
     ///
     /// # Errors
     /// [`KeyFileError::Missing`] if the CA certificate exists but its key does not.
-    pub fn of(paths: &Paths, roster: &Roster, key_file: &Path) -> Result<(Self, WrittenFiles), CertifyError> {
+    pub fn load_or_create(
+        paths: &Paths,
+        roster: &Roster,
+        key_file: &Path,
+    ) -> Result<(Self, WrittenFiles), CertifyError> {
         let certificate = paths.tls_ca();
         let mut written = Vec::new();
         create_directory(&paths.tls(), 0o755)?;
@@ -92,7 +96,7 @@ impl Ca {
         let mut written = Vec::new();
         for member in roster.members() {
             let pem = self.authority(roster).agent(&member.persona, member.key, Validity::lasting(validity))?;
-            let tls_paths = TlsPaths::of_agent(paths, &member.persona);
+            let tls_paths = TlsPaths::for_agent(paths, &member.persona);
             check_certificate(&TlsMaterial::with(&pem, &tls_paths)?, &member.key, &tls_paths, paths)?;
             write_and_record(paths.tls_certificate(member.persona.as_str()), pem.as_bytes(), &mut written)?;
         }
@@ -123,7 +127,7 @@ impl Ca {
             write_and_record(inspector_directory.join(name), &bytes, &mut written)?;
         }
 
-        let tls_paths = TlsPaths::of_inspector(inspector_directory);
+        let tls_paths = TlsPaths::for_inspector(inspector_directory);
         check_certificate(&TlsMaterial::with(&pem, &tls_paths)?, &key.public(), &tls_paths, paths)?;
         write_and_record(inspector_directory.join("inspector.crt"), pem.as_bytes(), &mut written)?;
 
@@ -138,7 +142,7 @@ impl Ca {
 /// Checks that every persona in the roster has a certificate for its key, signed by the CA. Stops at the first failure.
 pub fn check_agents(paths: &Paths, roster: &Roster) -> Result<(), CertifyError> {
     roster.members().try_for_each(|member| {
-        let tls_paths = TlsPaths::of_agent(paths, &member.persona);
+        let tls_paths = TlsPaths::for_agent(paths, &member.persona);
         check_certificate(&TlsMaterial::read(&tls_paths)?, &member.key, &tls_paths, paths)
     })
 }
@@ -190,11 +194,11 @@ mod tests {
     #[test]
     fn the_ca_is_created_once_and_only_its_owner_can_read_the_key() {
         let (_dir, paths, roster) = node();
-        let (ca, written) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, written) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         assert_eq!(written, [paths.ca_key(), paths.tls_ca()]);
         assert_eq!((mode(&paths.ca_key()), mode(&paths.tls_ca())), (0o600, 0o644));
         assert_eq!(ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap().len(), 3);
-        let (again, written) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (again, written) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         assert!(written.is_empty());
         again.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
     }
@@ -202,19 +206,19 @@ mod tests {
     #[test]
     fn a_missing_or_wrong_ca_key_is_refused() {
         let (dir, paths, roster) = node();
-        Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         std::fs::rename(paths.ca_key(), dir.path().join("offline")).unwrap();
-        let error = Ca::of(&paths, &roster, &paths.ca_key()).unwrap_err();
+        let error = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap_err();
         assert!(matches!(error, CertifyError::Key(KeyFileError::Missing { .. })), "{error}");
-        let error = Ca::of(&paths, &roster, &paths.operator_key()).unwrap_err();
+        let error = Ca::load_or_create(&paths, &roster, &paths.operator_key()).unwrap_err();
         assert!(matches!(error, CertifyError::NotTheCa { .. }), "{error}");
-        Ca::of(&paths, &roster, &dir.path().join("offline")).unwrap();
+        Ca::load_or_create(&paths, &roster, &dir.path().join("offline")).unwrap();
     }
 
     #[test]
     fn a_certificate_that_fails_verification_does_not_replace_the_old_one() {
         let (dir, paths, roster) = node();
-        let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
         let name = InspectorName::new("laptop").unwrap();
         let into = dir.path().join("laptop");
@@ -241,21 +245,21 @@ mod tests {
     #[test]
     fn an_expiring_ca_is_renewed_and_its_certificates_stay_valid() {
         let (_dir, paths, roster) = node();
-        let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         let month = Validity::lasting(RENEW_BEFORE - Duration::from_secs(60));
         std::fs::write(paths.tls_ca(), ca.authority(&roster).certificate(month).unwrap()).unwrap();
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
-        let (_, written) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (_, written) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         assert_eq!(written, [paths.tls_ca()]);
         check_agents(&paths, &roster).unwrap();
-        let (_, written) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (_, written) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         assert!(written.is_empty(), "the renewed CA is kept");
     }
 
     #[test]
     fn an_agents_certificate_can_be_reissued_after_its_key_changes() {
         let (_dir, paths, roster) = node();
-        let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
         let vera = PersonaId::new("vera").unwrap();
         std::fs::remove_file(paths.persona_key(&vera)).unwrap();
@@ -263,7 +267,7 @@ mod tests {
         let settings = zeta_bft_config::load(&paths).unwrap();
         let operator = keys::load(&paths.operator_key()).unwrap();
         let next = succession::sign_next(&settings, &operator, false).unwrap().after;
-        let place = TlsPaths::of_agent(&paths, &vera);
+        let place = TlsPaths::for_agent(&paths, &vera);
         let key = next.member(&vera).unwrap().key;
         let stale = TlsMaterial::read(&place).unwrap();
         assert!(matches!(stale.check_own(&key, &place), Err(TlsMaterialError::OtherKey { .. })));
@@ -274,7 +278,7 @@ mod tests {
     #[test]
     fn an_inspectors_directory_is_complete_and_private_and_its_certificate_is_pinned() {
         let (dir, paths, roster) = node();
-        let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         let name = InspectorName::new("laptop").unwrap();
         let into = dir.path().join("laptop");
         let written = ca.certify_inspector(&paths, &roster, &name, &into, LEAF_LIFE).unwrap();
@@ -285,14 +289,14 @@ mod tests {
         assert_eq!(keys::load(&into.join("inspector.pem")).unwrap().public(), key, "renewed, not replaced");
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
         let otto = PersonaId::new("otto").unwrap();
-        let seen = TlsMaterial::read(&TlsPaths::of_agent(&paths, &otto)).unwrap();
+        let seen = TlsMaterial::read(&TlsPaths::for_agent(&paths, &otto)).unwrap();
         assert_eq!(seen.holders().filter(|holder| holder.to_string() == "inspector laptop").count(), 1);
     }
 
     #[test]
     fn an_invalid_inspector_file_does_not_block_agent_certificates() {
         let (_dir, paths, roster) = node();
-        let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
+        let (ca, _) = Ca::load_or_create(&paths, &roster, &paths.ca_key()).unwrap();
         std::fs::create_dir_all(paths.tls_inspectors()).unwrap();
         std::fs::write(paths.tls_inspectors().join("bob.crt"), "").unwrap();
         assert_eq!(ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap().len(), 3);

@@ -6,11 +6,9 @@
 
 use super::pid1::{CommandOutcome, StopMode, SupervisorError, UnitName, UnitSupervisor};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
-use zeta_bft_backend::page::Page;
 use zeta_bft_backend::process::protocol::{self, LineError, SerialisedAction, SerialisedPermit};
-use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_host::output_tail::OutputTail;
@@ -130,30 +128,4 @@ pub(super) async fn run_command(
         CommandOutcome::TimedOut => Err(RungError::OverTime { program, limit, output }.into()),
         CommandOutcome::Interrupted => Err(SupervisorError::Stopping.into()),
     }
-}
-
-/// Starts the page command with its time limit, and does not wait for it. The command inherits this process's standard
-/// error.
-pub fn start_page_command(
-    supervisor: &UnitSupervisor,
-    settings: &CommandSettings,
-    page: &Page,
-) -> Result<(), ActError> {
-    let command = page.command(settings).ok_or(RungError::NoCommand)?;
-    let program = command.get_program().to_string_lossy().into_owned();
-    let started = supervisor.start_command(&command, Stdio::null(), Stdio::inherit())?;
-
-    let supervisor = supervisor.clone();
-    let limit = settings.limit;
-    tokio::spawn(async move {
-        match started.wait(limit).await {
-            CommandOutcome::Succeeded | CommandOutcome::Interrupted => {}
-            CommandOutcome::Failed { how } => tracing::warn!(program, end = how, "the page command failed"),
-            CommandOutcome::TimedOut => tracing::warn!(program, ?limit, "the page command timed out and was killed"),
-        }
-        if let Err(error) = supervisor.kill_orphans().await {
-            tracing::error!(error = %error, "cannot kill the page command's remaining processes");
-        }
-    });
-    Ok(())
 }

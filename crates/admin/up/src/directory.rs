@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::wire::Proto;
-use zeta_bft_host::files::is_installed;
 use zeta_bft_host::lock::FileLock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
@@ -216,6 +215,10 @@ async fn clear_leftovers(paths: &Paths) -> Result<(), UpError> {
         write_or_remove(&path, None)?;
     }
     Ok(())
+}
+
+fn is_installed(program: &str) -> bool {
+    which::which(program).is_ok()
 }
 
 #[cfg(test)]

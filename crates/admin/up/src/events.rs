@@ -15,7 +15,6 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::JitteredBackoff;
 use zeta_bft_net::grpc::inspector::connect_inspect_service;
-use zeta_bft_net::grpc::older_peers::ResponseStream;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::NodeOverview;
@@ -87,10 +86,10 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
     }
 }
 
-async fn subscribe_to_views(paths: &Paths) -> Option<ResponseStream<QuorumView>> {
+async fn subscribe_to_views(paths: &Paths) -> Option<tonic::Streaming<QuorumView>> {
     let mut warden = connect_inspect_service(&paths.inspect_socket()).await?;
     let views = warden.watch(NodeOverview::grpc_request(QuorumRequest::default())).await.ok()?;
-    Some(ResponseStream::new(views))
+    Some(views.into_inner())
 }
 
 /// A part of the node's status whose changes `up` logs.

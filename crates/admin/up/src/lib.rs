@@ -100,8 +100,7 @@ pub async fn run(
 
     let socket = directory.paths.pid1_socket();
     let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
-    let page = directory.settings.page.command.clone();
-    let server_state = server::ServerState { pid1: supervisor.clone(), dir: dir.to_owned(), page };
+    let server_state = server::ServerState { pid1: supervisor.clone(), dir: dir.to_owned() };
     let server = tokio::spawn(server::serve(listener, server_state));
 
     let socket = control::socket_path(&directory.paths);

@@ -10,21 +10,14 @@ use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_backend::page::DeliveryRequest;
-use zeta_bft_backend::page::Page;
 use zeta_bft_backend::process::protocol::{self, LineError, OwnerReport, UnitReport, UpAnswer, UpRequest};
 use zeta_bft_backend::process::runbook::{RunbookFailure, RunbookRequest};
-use zeta_bft_config::settings::CommandSettings;
-use zeta_bft_host::paths::{Paths, with_config_fallback};
 use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, socket};
-use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Before `up` sends a page, it asks the daemons for details. This is the time limit for each daemon. It is short,
-/// because the warden waits only 2 s for `up` to answer a page request.
-const PAGE_DETAILS_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The state shared by the request handlers.
 #[derive(Clone)]
@@ -32,7 +25,6 @@ pub struct ServerState {
     pub pid1: UnitSupervisor,
     /// Repair steps may move or copy aside only the files below this directory.
     pub dir: PathBuf,
-    pub page: Option<CommandSettings>,
 }
 
 /// Binds the socket with mode 0600. It is safe to replace a stale socket, because the caller holds the directory's
@@ -137,7 +129,7 @@ async fn handle_connection(
         }
         UpRequest::Read { subject } => unit_state_answer(&server_state.pid1, &subject)?,
         UpRequest::UnitOf { pid } => UpAnswer::Owner(server_state.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
-        UpRequest::Act(_) | UpRequest::Page(_) if !is_from_warden() => {
+        UpRequest::Act(_) if !is_from_warden() => {
             if let Some(unsaid) = refusal_warnings.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
                 tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
             }
@@ -153,21 +145,6 @@ async fn handle_connection(
                 Ok(Err(error)) => refusal_answer(&error),
                 // Close the connection without a reply, because the result is unknown.
                 Err(_) => return Ok(()),
-            }
-        }
-        UpRequest::Page(page) => {
-            let notice = Notice::from_legacy_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
-            let paths = with_config_fallback(Paths::below(&server_state.dir));
-            let page = Page {
-                text: zeta_bft_report::page::complete_page_line(&paths, &notice, PAGE_DETAILS_TIMEOUT).await,
-                ..page
-            };
-            if let Some(settings) = &server_state.page
-                && let Err(error) = act::start_page_command(&server_state.pid1, settings, &page)
-            {
-                refusal_answer(&error)
-            } else {
-                UpAnswer::Done { output: String::new() }
             }
         }
     };

@@ -15,7 +15,6 @@
 //!
 //! What the operator was told outlasts a restart: see [`AlerterMemory`].
 
-pub mod compat;
 mod conditions;
 mod disk_pressure;
 mod downtime;

@@ -23,7 +23,7 @@ pub fn from_error_line(error: &str) -> u64 {
         follows_code_word = CODE_WORDS.iter().any(|known| known.eq_ignore_ascii_case(word));
     }
 
-    let digest = Digest::of(stable.join(" ").as_bytes());
+    let digest = Digest::sha256(stable.join(" ").as_bytes());
     u64::from_be_bytes(std::array::from_fn(|index| digest.0[index]))
 }
 

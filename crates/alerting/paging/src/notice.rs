@@ -10,7 +10,6 @@ use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_alerter::PageSeverity;
-use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::{PageField, PageText};
@@ -91,12 +90,6 @@ impl Notice {
         PageMessage::new(Topic::for_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
-    /// The notice for a page in the form of an earlier release, which names no destination.
-    pub fn from_legacy_page(destination: Destination, page: &Page, now_ms: u64) -> Self {
-        let topic = Topic { subject: Some(page.subject.clone()), ..Topic::for_node(&page.cause) };
-        Self { topic, ..Self::one_off(destination, &page.cause, &page.text, now_ms) }
-    }
-
     /// Creates the notice for a daily digest that covers the time since `from_ms`. Its text is written at delivery.
     pub(crate) fn for_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
         Self { started_ms: from_ms, ..Self::one_off(destination, DIGEST, "", now_ms) }
@@ -127,14 +120,6 @@ impl Notice {
         match &self.diagnosis {
             Some(diagnosis) => format!("{}{SEPARATOR}{diagnosis}", self.text),
             None => self.text.clone(),
-        }
-    }
-
-    pub fn to_legacy_page(&self) -> Page {
-        Page {
-            cause: self.topic.cause.clone(),
-            subject: self.topic.subject_or_node().to_owned(),
-            text: self.text.clone(),
         }
     }
 
@@ -228,7 +213,7 @@ impl PageMessage {
 
     /// The first 8 bytes of the diagnosis's hash, which show whether it has changed. `None` without a diagnosis.
     pub(crate) fn diagnosis_digest(&self) -> Option<u64> {
-        let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
+        let Digest(bytes) = Digest::sha256(self.diagnosis.as_ref()?.as_bytes());
         bytes.first_chunk().copied().map(u64::from_be_bytes)
     }
 }

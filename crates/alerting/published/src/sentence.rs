@@ -137,7 +137,7 @@ impl From<Figure> for Sentence {
     }
 }
 
-/// A sentence in a file. Older versions read and write only `text`.
+/// A sentence in a file. A reader that cannot use `parts` takes `text`.
 #[derive(Serialize, Deserialize)]
 struct StoredSentence {
     text: String,

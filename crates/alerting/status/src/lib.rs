@@ -9,7 +9,6 @@ mod advice;
 pub mod agreement;
 pub mod attention;
 pub mod committee;
-mod compat;
 pub mod health;
 pub mod history_fields;
 mod missing_votes;

@@ -9,7 +9,6 @@ use super::results::RepairResults;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
-use zeta_bft_net::grpc::older_peers;
 
 /// A node's status as the warden shows it: the view of the committee, the problem list, the headline and the counts.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +38,7 @@ impl NodeOverview {
         Self::from_decided_view(view, problems, results)
     }
 
-    /// Decides the counts and the headline of a view that has its status, such as an older warden's or an agent's own.
+    /// Decides the counts and the headline of a view that has its status, such as an agent's own.
     pub fn from_decided_view(view: QuorumView, problems: Vec<Problem>, results: RepairResults) -> Self {
         let counts = headline::count_subjects(&view, &problems);
         let overview = Self { view, problems, results, counts, headline: Headline::default() };
@@ -120,8 +119,8 @@ impl NodeOverview {
     }
 
     /// Builds a request for the view and the problem list.
-    pub fn grpc_request(request: QuorumRequest) -> tonic::Request<QuorumRequest> {
-        older_peers::request_with_headers(QuorumRequest { with_problems: true, ..request })
+    pub fn grpc_request(request: QuorumRequest) -> QuorumRequest {
+        QuorumRequest { with_problems: true, ..request }
     }
 
     /// Packs the overview into one gRPC message: the view, with everything else in its `problem_list`.
@@ -136,32 +135,21 @@ impl NodeOverview {
         QuorumView { problem_list: Some(list), ..self.view }
     }
 
-    /// Reverses [`Self::encode`]. If the view has no problem list, problems are built from its plain-text notes.
+    /// Reverses [`Self::encode`].
     pub fn decode(mut view: QuorumView) -> Self {
-        let Some(list) = view.problem_list.take() else {
-            let problems = problems_from_notes(&view);
-            return Self::from_decided_view(view, problems, RepairResults::default());
-        };
-
-        let problems = list.problems.into_iter().map(Into::into).collect();
-        let results = RepairResults::decode(&list.results, list.newest_runbook_receipt);
-        match list.headline.zip(list.counts) {
-            Some((headline, counts)) => Self { view, problems, results, headline, counts },
-            None => Self::from_decided_view(view, problems, results),
+        let list = view.problem_list.take().unwrap_or_default();
+        Self {
+            view,
+            problems: list.problems.into_iter().map(Into::into).collect(),
+            results: RepairResults::decode(&list.results, list.newest_runbook_receipt),
+            headline: list.headline.unwrap_or_default(),
+            counts: list.counts.unwrap_or_default(),
         }
     }
 
     pub fn from_grpc_response(response: tonic::Response<QuorumView>) -> Self {
-        Self::decode(older_peers::read_response(response))
+        Self::decode(response.into_inner())
     }
-}
-
-/// Turns the plain-text notes of a view without a problem list into warnings. A healthy node has none, and the notes on
-/// settings are left out.
-fn problems_from_notes(view: &QuorumView) -> Vec<Problem> {
-    let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
-    let notes = view.notes.iter().filter(|note| view.status != OverallStatus::Healthy && !is_setting(note));
-    notes.map(|note| Problem::new(ProblemKind::Other, Severity::Warning, note, "See the warden's log.")).collect()
 }
 
 /// The lines that a problem adds to a view's plain-text `notes`.

@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn moving_the_rollback_in_a_ladder_renames_no_earlier_step() {
-        let earlier = Digest::of(b"an earlier policy");
+        let earlier = Digest::sha256(b"an earlier policy");
         let mut policy = fixture::policy();
         let restored = first_step(earlier, "restored the last-known-good copy of claude");
         assert_eq!(StepNames::new(&policy).name(&restored), "rollback");

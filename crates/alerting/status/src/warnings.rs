@@ -173,13 +173,7 @@ impl WarningReports {
 
     /// The words that a quorum reports, with the median of the vendors' figures.
     fn agreed_text(&self, reports: &[(&VendorId, &Warning)]) -> Option<Sentence> {
-        let Some(same_words) = agreement::quorum_group(reports, self.quorum, |a, b| a.text.has_same_words(&b.text))
-        else {
-            // An older agent publishes no figures, so its whole text must match.
-            let same_text =
-                agreement::quorum_group(reports, self.quorum, |a, b| a.text.to_safe_line() == b.text.to_safe_line())?;
-            return same_text.first().map(|(_, warning)| warning.text.clone());
-        };
+        let same_words = agreement::quorum_group(reports, self.quorum, |a, b| a.text.has_same_words(&b.text))?;
 
         let by_vendor: BTreeMap<_, _> = same_words.into_iter().collect();
         let texts: Vec<_> = by_vendor.into_values().map(|warning| &warning.text).collect();
@@ -351,24 +345,14 @@ mod tests {
     }
 
     #[test]
-    fn agents_and_wardens_of_different_versions_read_each_others_warnings() {
-        // Constructed, in the format of the last release.
-        let mut released = json!({
-            "key": "/", "text": "fills at 4.0 GiB (9.9%)", "next_step": "Free space.", "error": null, "page": true,
-        });
-        let mut new = Warning { text: fills(4096, 99), ..warning("Free space.") };
-        new.text.sanitise();
+    fn a_warning_with_an_unknown_kind_of_figure_keeps_its_text() {
+        let mut sent = Warning { text: fills(4096, 99), ..warning("Free space.") };
+        sent.text.sanitise();
+        let mut written = json!(sent);
+        assert_eq!(Warning::deserialize(&written).unwrap(), sent);
 
-        let written = json!(new);
-        assert!(released.as_object().unwrap().iter().all(|(name, value)| written[name] == *value), "{written}");
-        assert_eq!(Warning::deserialize(&written).unwrap(), new);
-
-        let old = Warning::deserialize(&released).unwrap();
-        assert_eq!(page(&[(&old.text, None), (&new.text, None)]), "fills at 4.0 GiB (9.9%) | Next step: Free space.");
-        assert!(page(&[(&old.text, None), (&fills(4200, 98), None)]).contains("one agent reports: fills at 4.0 GiB"));
-
-        released["parts"] = json!([{ "unknown_figure": 1 }]);
-        assert_eq!(Warning::deserialize(&released).unwrap(), old);
+        written["parts"] = json!([{ "unknown_figure": 1 }]);
+        assert_eq!(Warning::deserialize(&written).unwrap().text.to_safe_line(), "fills at 4.0 GiB (9.9%)");
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl FirstSuccessRecord {
     ) -> Self {
         let probed = serde_json::to_vec(&(unit, probe)).expect("a probe is JSON");
         let file = paths.state().join(format!("agent-{agent}/passed-{}", subject.as_str().replace('/', "@")));
-        Self::new(file, Digest::of(&probed).to_string(), "the probe has passed")
+        Self::new(file, Digest::sha256(&probed).to_string(), "the probe has passed")
     }
 
     fn new(file: PathBuf, content: String, fact: &'static str) -> Self {

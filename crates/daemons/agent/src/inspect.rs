@@ -205,13 +205,13 @@ impl InspectService for AgentInspector {
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
         let subject = self.resolve_subject(Some(&request.get_ref().about))?;
         let mut view = self.quorum_view(subject.as_ref()).await?;
-        let probed = subject.as_ref().map(|subject| self.probe_results.views_for_explain(subject, &self.me));
+        let probed = subject.as_ref().map(|subject| self.probe_results.to_explanation(subject, &self.me));
         Ok(Response::new(v1::Explanation {
-            looks: probed.unwrap_or_default(),
             subject: view.subjects.pop(),
             summary: ONLY_WARDEN.to_owned(),
             timeline: Vec::new(),
             receipts: Vec::new(),
+            ..probed.unwrap_or_default()
         }))
     }
 

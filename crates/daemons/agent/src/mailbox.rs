@@ -149,7 +149,7 @@ pub(super) fn parse_peer_message(
     match message.message {
         Some(Kind::Statement(statement)) => {
             let envelope = Envelope::try_from(statement).map_err(|_| Rejection::Malformed)?;
-            let lane = InboxLane::of(&envelope);
+            let lane = InboxLane::for_envelope(&envelope);
             Ok((lane, LoopMessage::Input(AgentInput::FromPeer { from: from.clone(), envelope })))
         }
         Some(Kind::Proof(proof)) => {

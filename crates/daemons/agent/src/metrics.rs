@@ -19,10 +19,6 @@ use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, FloatGauge, new_registry, register, unix_seconds};
 use zeta_bft_published::warnings::WarningBoard;
 
-/// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one
-/// would break the public API.
-const CONTAINERD_CHECK_LABEL: &str = "containerd";
-
 /// An agent's metrics. Clones share the values.
 #[derive(Clone, Debug)]
 pub struct AgentMetrics {
@@ -68,8 +64,7 @@ impl AgentMetrics {
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
-        let checks: Vec<_> =
-            HealthCheck::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD_CHECK_LABEL]).collect();
+        let checks: Vec<_> = HealthCheck::ALL.iter().map(|check| check.as_str()).collect();
         let k3s_probe = FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
@@ -189,9 +184,6 @@ impl AgentMetrics {
             let value = sample.passes(*check).map_or(-1, i64::from);
             self.k3s_probe.set([subject.as_str(), check.as_str()], value);
         }
-
-        let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
-        self.k3s_probe.set([subject.as_str(), CONTAINERD_CHECK_LABEL], containerd.map_or(-1, i64::from));
 
         for (kind, _) in PROBLEM_CONDITIONS {
             let status =

@@ -36,7 +36,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_k3s::advice::observation::Observation;
-use zeta_bft_net::v1::LookView;
+use zeta_bft_net::v1::{Explanation, LookView};
 use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
 use zeta_bft_untrusted as untrusted;
 
@@ -87,8 +87,10 @@ impl ProbeResults {
     }
 
     /// The latest result for `subject`, as `explain` shows it for the agent `me`. Empty if there is none.
-    pub(super) fn views_for_explain(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
-        let Some((at, mut observation)) = self.lock_latest().get(subject).cloned() else { return Vec::new() };
+    pub(super) fn to_explanation(&self, subject: &SubjectName, me: &PersonaId) -> Explanation {
+        let Some((at, mut observation)) = self.lock_latest().get(subject).cloned() else {
+            return Explanation::default();
+        };
         observation.finding.persona = me.to_string();
         observation.finding.age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
         observation.encode()
@@ -223,7 +225,7 @@ impl Prober {
             next_probe_at = began + self.interval_after(status);
 
             let (verdict, class, reason) = status.verdict();
-            let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
+            let digest = Digest::sha256(format!("{status:?} {outcome:?}").as_bytes());
             let reading = ServiceReading { run: run.id, verdict, class, reason, digest };
             let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
             if sender.send_local(LoopMessage::Input(input)).await.is_err() {

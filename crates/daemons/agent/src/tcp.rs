@@ -39,7 +39,7 @@ impl TcpTransport {
             return Ok(None);
         }
         Ok(Some(Self {
-            identity: TlsIdentity::new(TlsPaths::of_agent(&settings.paths, me), key)?,
+            identity: TlsIdentity::new(TlsPaths::for_agent(&settings.paths, me), key)?,
             listen: settings.tcp.get(me).map(|tcp| tcp.listen),
             addresses: settings.tcp.iter().map(|(persona, tcp)| (persona.clone(), tcp.address)).collect(),
         }))

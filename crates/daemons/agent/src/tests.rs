@@ -43,7 +43,7 @@ fn persona(name: &str) -> PersonaId {
 }
 
 fn key(name: &str) -> SigningKey {
-    SigningKey::from_seed(&Digest::of(name.as_bytes()).0)
+    SigningKey::from_seed(&Digest::sha256(name.as_bytes()).0)
 }
 
 struct Node {
@@ -77,7 +77,7 @@ impl Node {
             warden: key("warden").public(),
             operator: key("operator").public(),
         };
-        let roster = Arc::new(Roster::new(statement, Digest::of(b"roster")).unwrap());
+        let roster = Arc::new(Roster::new(statement, Digest::sha256(b"roster")).unwrap());
 
         Self { _dir: dir, settings, roster }
     }

@@ -29,8 +29,8 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::TickState;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
+use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{UnixConnection, connect_with_rare_pings};
-use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
@@ -254,7 +254,7 @@ impl WrapperObserver {
                 return;
             };
 
-            let mut answer = older_peers::read_response(answer);
+            let mut answer = answer.into_inner();
             let error_line = answer.error_line.take();
             let ticks = match TickState::try_from(answer) {
                 Ok(ticks) => ticks,

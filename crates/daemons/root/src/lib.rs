@@ -11,4 +11,4 @@ pub mod policy;
 mod program;
 pub mod step;
 
-pub use program::{RootFailure, main, run_executor, run_step};
+pub use program::main;

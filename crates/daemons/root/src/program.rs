@@ -25,18 +25,11 @@ Usage: zeta-bft-root hand
        zeta-bft-root rung [--persona-only] INSTANCE
 ";
 
-/// Maps the module paths of earlier releases to the current ones, so that old `RUST_LOG` settings keep working.
-const MOVED_MODULES: [(&str, &str); 3] = [
-    ("zeta_bft::hand", "zeta_bft_root::executor"),
-    ("zeta_bft::privileged", "zeta_bft_root"),
-    ("zeta_bft::backend", "zeta_bft_host"),
-];
-
 /// Why a command failed, and what to do about it.
 #[derive(Debug)]
-pub struct RootFailure {
-    pub message: String,
-    pub hint: Option<&'static str>,
+pub(crate) struct RootFailure {
+    pub(crate) message: String,
+    hint: Option<&'static str>,
 }
 
 impl RootFailure {
@@ -74,14 +67,13 @@ pub fn main(version: &str) -> ExitCode {
         _ => log::LogStyle::Auto,
     });
 
-    let step = |instance, persona_only| run_step(&store, &main_program_path()?, instance, persona_only);
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["hand"] => {
             start_log();
-            run_executor(&store, save_policy)
+            run_executor(&store)
         }
-        ["rung", "--persona-only", instance] => step(instance, true),
-        ["rung", instance] => step(instance, false),
+        ["rung", "--persona-only", instance] => run_step(&store, instance, true),
+        ["rung", instance] => run_step(&store, instance, false),
         ["--version" | "-V"] => writeln!(io::stdout(), "zeta-bft-root {version}").map_err(RootFailure::from),
         ["--help" | "-h"] => write!(io::stdout(), "{USAGE}").map_err(RootFailure::from),
         _ => {
@@ -112,11 +104,7 @@ fn start_log() {
 
 /// Parses `RUST_LOG`. Returns `None` if it is unset, empty or invalid.
 fn log_filter_from_env() -> Option<Targets> {
-    let mut filter = std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty())?;
-    for (old, new) in MOVED_MODULES {
-        filter = filter.replace(old, new);
-    }
-    filter.parse().ok()
+    std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty())?.parse().ok()
 }
 
 /// The path of `zeta-bft`, which is installed in the same directory as this program.
@@ -153,8 +141,8 @@ fn require_policy(compiled: io::Result<CompiledPolicy>) -> Result<RootPolicy, Ro
     compiled.policy.map_err(|why| RootFailure::new(why, "run `zeta-bft check-config`"))
 }
 
-/// Runs the executor until SIGTERM or SIGINT. It calls `save` whenever the saved policy is stale.
-pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> Result<(), RootFailure> {
+/// Runs the executor until SIGTERM or SIGINT. It saves the policy whenever the saved one is stale.
+fn run_executor(store: &PolicyStore) -> Result<(), RootFailure> {
     if ServiceManager::for_paths(&store.paths) == ServiceManager::Up {
         let message = "the executor only runs under systemd, without --dir";
         return Err(RootFailure::new(message, "`zeta-bft up` carries out repairs itself"));
@@ -171,7 +159,7 @@ pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> 
         notify(&[NotifyState::Ready]);
         tokio::select! {
             ended = executor.run(listener, warden.uid, shutdown) => ended?,
-            never = policy::keep_saving(store.paths.clone(), policy::is_saved, save) => match never {},
+            never = policy::keep_saving(store.paths.clone(), policy::is_saved, save_policy) => match never {},
             never = feed_watchdog() => match never {},
         }
         notify(&[NotifyState::Stopping]);
@@ -179,15 +167,9 @@ pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> 
     })?
 }
 
-/// Runs one repair step, prints its output and saves the output for the receipt. `main_program` is the path of the
-/// `zeta-bft` executable, which is needed if the step is a rollback. With `persona_only`, a step that does not run as a
-/// persona is refused.
-pub fn run_step(
-    store: &PolicyStore,
-    main_program: &Path,
-    instance: &str,
-    persona_only: bool,
-) -> Result<(), RootFailure> {
+/// Runs one repair step, prints its output and saves the output for the receipt. With `persona_only`, a step that does
+/// not run as a persona is refused.
+pub(crate) fn run_step(store: &PolicyStore, instance: &str, persona_only: bool) -> Result<(), RootFailure> {
     if instance.contains('/') || ["", ".", ".."].contains(&instance) {
         return Err(RungError::Unknown(instance.into()).into());
     }
@@ -206,7 +188,7 @@ pub fn run_step(
 
     let result = match task {
         Some(task) => runtime::block_on(task.carry_out(&store.paths))?,
-        None => match runtime::block_on(step::carry_out(&policy, &store.paths, main_program, instance))? {
+        None => match runtime::block_on(step::carry_out(&policy, &store.paths, &main_program_path()?, instance))? {
             Err(unknown @ RungError::Unknown(_)) => return Err(unknown.into()),
             result => result.map_err(|error| error.to_string()),
         },

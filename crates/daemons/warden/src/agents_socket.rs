@@ -163,7 +163,7 @@ impl<B: Backend> AgentsSocket<B> {
     /// Parses an agent's submission and queues it for the engine. A malformed one is counted and dropped.
     async fn enqueue_submission(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
         match parse_submission(submission) {
-            Ok(WardenInput::StatementSubmitted(vote)) if InboxLane::of(&vote) == InboxLane::Vote => {
+            Ok(WardenInput::StatementSubmitted(vote)) if InboxLane::for_envelope(&vote) == InboxLane::Vote => {
                 self.mailbox.vote(vote).await
             }
             Ok(input) => self.mailbox.submit(input).await,

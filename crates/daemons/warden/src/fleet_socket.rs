@@ -21,7 +21,6 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::grpc::error::ServeError;
-use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, calling_process, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
@@ -135,7 +134,7 @@ impl FleetGateService for FleetSocket {
         if Some(calling_process(&request)?.uid) != self.reporter_uid {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
-        let v1::FleetReport { grant, hold, blocker, alerts, cleared, .. } = older_peers::read_request(request);
+        let v1::FleetReport { grant, hold, blocker, alerts, cleared } = request.into_inner();
         let hold_serial = self.apply_hold(hold).await?;
 
         let parse_fleet_cause =

@@ -19,7 +19,6 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::older_peers::ProblemListForm;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
 use zeta_bft_status::overview::NodeOverview;
@@ -133,11 +132,11 @@ impl Committee {
         };
 
         Ok(v1::Explanation {
-            looks: Vec::new(),
             subject: self.subject_view(snapshot, &subject),
             summary,
             timeline: snapshot.timelines.entries(&subject, episode),
             receipts,
+            ..v1::Explanation::default()
         })
     }
 
@@ -164,7 +163,7 @@ pub struct InspectSocket {
 impl InspectSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub(crate) fn for_committee(committee: Committee, mailbox: Mailbox) -> Self {
+    pub(crate) fn new(committee: Committee, mailbox: Mailbox) -> Self {
         Self { committee: Arc::new(committee), mailbox }
     }
 
@@ -186,15 +185,20 @@ impl InspectSocket {
     }
 }
 
+/// The view to send. The problem list is large, so only a client that asks for it gets it.
+fn encode_view(overview: NodeOverview, with_problems: bool) -> v1::QuorumView {
+    if with_problems { overview.encode() } else { overview.view }
+}
+
 #[tonic::async_trait]
 impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
-        let form = ProblemListForm::requested_by(&request);
+        let with_problems = request.get_ref().with_problems;
         let overview =
             self.query(move |committee, snapshot| committee.overview(snapshot, &tracker, subject.as_ref())).await?;
-        Ok(form.to_response(overview.encode()))
+        Ok(Response::new(encode_view(overview, with_problems)))
     }
 
     type WatchStream = ReplyStream<v1::QuorumView>;
@@ -203,9 +207,9 @@ impl InspectService for InspectSocket {
         let subject = self.requested_subject(request.get_ref())?;
         let (views, watched) = mpsc::channel(WATCH_QUEUE_CAPACITY);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
-        let form = ProblemListForm::requested_by(&request);
-        let response = form.to_streamed_response(ReceiverStream::new(watched).map(NodeOverview::encode));
-        Ok(response.map(|views| Box::pin(views.map(Ok)) as Self::WatchStream))
+        let with_problems = request.get_ref().with_problems;
+        let views = ReceiverStream::new(watched).map(move |overview| Ok(encode_view(overview, with_problems)));
+        Ok(Response::new(Box::pin(views)))
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {

@@ -17,7 +17,6 @@
 //! ```
 
 pub mod agents_socket;
-pub mod compat;
 mod diagnosis;
 mod drill;
 mod engine;
@@ -54,7 +53,6 @@ use metrics::WardenMetrics;
 use open_journal::{DiskTrouble, exit_after_journal_failure, wait_for_space};
 use operator_socket::{AllowedOperators, OperatorSocket};
 use settings::WardenSettings;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use succession::SuccessionError;
 use tokio::sync::{mpsc, watch};
@@ -63,7 +61,7 @@ use tracing::info;
 use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
-use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey, SubjectName};
+use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey};
 use zeta_bft_core::protocol::warden::{
     RecoveredJournal, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
@@ -205,7 +203,7 @@ pub async fn run<B: Backend>(
         tracker,
         outages,
     };
-    let (core, initial_effects) = start_core(&settings, roster, key, open.recovered, open.retries)?;
+    let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;
     info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
 
     let engine = Engine::new(core, initial_effects, parts);
@@ -232,7 +230,7 @@ fn check_key_matches_roster(roster: &Roster, key: &SigningKey) -> Result<(), War
 
 fn register_metrics(settings: &WardenSettings, roster: &Roster) -> WardenMetrics {
     let personas: Vec<PersonaId> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = WardenMetrics::for_policy(&settings.policy, &personas, settings.isolation);
+    let metrics = WardenMetrics::new(&settings.policy, &personas, settings.isolation);
     for runbook in &settings.runbooks {
         metrics.add_runbook_series(&runbook.subject);
     }
@@ -291,7 +289,6 @@ fn start_core(
     roster: Arc<Roster>,
     key: SigningKey,
     mut recovered: RecoveredJournal,
-    stored_retries: BTreeMap<SubjectName, u32>,
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
     drill::relax_limits(&mut recovered.ledgers, &settings.policy);
     // Mask secrets in the reasons of holds, because earlier releases stored them unmasked.
@@ -301,7 +298,6 @@ fn start_core(
 
     let options = WardenOptions {
         default_limits: settings.default_limits.clone(),
-        stored_retries,
         runbooks: settings.runbooks.clone(),
         quote_untrusted: Some(zeta_bft_untrusted::safe_quote),
         fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::load_core_options(fleet, &recovered)),
@@ -346,14 +342,13 @@ fn serve_sockets<B: Backend>(
         ServiceManager::Systemd => (AllowedOperators::Root, 0o666),
     };
 
-    let operator = OperatorSocket::for_operators(operators, Arc::clone(policy), mailbox.clone()).routes();
+    let operator = OperatorSocket::new(operators, Arc::clone(policy), mailbox.clone()).routes();
     let operator = page_socket::add_service(operator, pager, Some(operators));
     let operator = runbooks::add_service(operator, mailbox, runbooks::AllowedCallers::Operator(operators));
     let operator = diagnosis::add_service(operator, coordinator, runbooks::AllowedCallers::Operator(operators));
     let agents = runbooks::add_service(agents.routes(), mailbox, runbooks::AllowedCallers::for_agents(policy));
     let agents = diagnosis::add_service(agents, coordinator, runbooks::AllowedCallers::for_agents(policy));
-    let inspect =
-        page_socket::add_service(InspectSocket::for_committee(committee, mailbox.clone()).routes(), pager, None);
+    let inspect = page_socket::add_service(InspectSocket::new(committee, mailbox.clone()).routes(), pager, None);
 
     let users = || unit_uids(policy);
     let pages = page_socket::NAME;

@@ -70,7 +70,7 @@ pub struct WardenMetrics {
 
 impl WardenMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
-    pub(crate) fn for_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+    pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
         let mut registry = new_registry();
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
 
@@ -172,7 +172,7 @@ impl WardenMetrics {
     }
 
     /// Updates the metrics for an event from the core.
-    pub(crate) fn record_event(&self, event: &WardenEvent) {
+    pub fn record_event(&self, event: &WardenEvent) {
         match event {
             WardenEvent::StateChanged { subject, to, .. } => {
                 self.committee.set_subject_state(subject.as_str(), Some(*to))
@@ -237,7 +237,7 @@ impl WardenMetrics {
     }
 
     /// Sets the gauges of the node's status and quorum, of each subject, and of each agent's last heartbeat.
-    pub(crate) fn set_view_gauges(&self, view: &QuorumView) {
+    pub fn set_view_gauges(&self, view: &QuorumView) {
         for status in OverallStatus::ALL {
             self.status.set([status.as_str()], (view.status == *status).into());
         }

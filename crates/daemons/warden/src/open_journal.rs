@@ -3,21 +3,20 @@
 use super::journal_thread::JournalFailure;
 use super::succession::{self, SuccessionError};
 use super::{WardenError, read_boot_id};
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::{error, warn};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
-use zeta_bft_core::protocol::types::{BootId, SubjectName};
+use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_core::protocol::warden::RecoveredJournal;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_journal::archive::Archive;
 use zeta_bft_journal::rotation::{reclaim_space, rotate};
-use zeta_bft_journal::{Journal, JournalError, last_roster, recover, stored_retries};
+use zeta_bft_journal::{Journal, JournalError, last_roster, recover};
 
 /// A journal larger than this, in bytes, is archived and compacted at startup.
 const COMPACT_ABOVE_BYTES: u64 = 16 * 1024 * 1024;
@@ -41,7 +40,6 @@ pub struct OpenJournal {
     pub(crate) journal: Option<Journal>,
     pub(crate) disk: Option<DiskTrouble>,
     pub(crate) recovered: RecoveredJournal,
-    pub(crate) retries: BTreeMap<SubjectName, u32>,
     /// The roster that the previous warden used.
     roster: Option<Roster>,
 }
@@ -76,7 +74,7 @@ impl OpenJournal {
     /// The state of a journal that is not used because of a disk problem. `damage` is the message for the operator.
     fn unwritable(disk: DiskTrouble, damage: String) -> Self {
         let recovered = RecoveredJournal { damage: Some(damage), ..RecoveredJournal::default() };
-        Self { journal: None, disk: Some(disk), recovered, retries: BTreeMap::new(), roster: None }
+        Self { journal: None, disk: Some(disk), recovered, roster: None }
     }
 
     /// Opens and recovers the journal, and compacts it if it has more than `compact_above` bytes.
@@ -88,12 +86,11 @@ impl OpenJournal {
 
         let verifier = VerifyingKey::new(key.public())?;
         let mut recovered = recover(&opened.records, opened.damage.as_ref(), &verifier, &Proto);
-        let retries = stored_retries(&opened.records, &Proto);
         let roster = last_roster(&opened.records, &Proto);
         let mut journal = opened.journal;
         if let Some(damage) = &recovered.damage {
             error!(damage, "the journal is unusable; all repairs are paused");
-            return Ok(Self { journal: None, disk: None, recovered, retries, roster });
+            return Ok(Self { journal: None, disk: None, recovered, roster });
         }
 
         // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
@@ -108,9 +105,9 @@ impl OpenJournal {
         reclaim_space(&mut journal, &archive)?;
         if journal.is_full() {
             recovered.damage = Some(disk_full_message(path));
-            return Ok(Self { journal: None, disk: Some(DiskTrouble::Full), recovered, retries, roster });
+            return Ok(Self { journal: None, disk: Some(DiskTrouble::Full), recovered, roster });
         }
-        Ok(Self { journal: Some(journal), disk: None, recovered, retries, roster })
+        Ok(Self { journal: Some(journal), disk: None, recovered, roster })
     }
 
     /// Records `roster` in the journal if it is new. A damaged journal is not written to.

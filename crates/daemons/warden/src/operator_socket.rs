@@ -56,7 +56,7 @@ pub struct OperatorSocket {
 impl OperatorSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub(crate) fn for_operators(operators: AllowedOperators, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
+    pub(crate) fn new(operators: AllowedOperators, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
         Self { operators, policy, mailbox }
     }
 

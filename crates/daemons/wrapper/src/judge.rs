@@ -162,7 +162,7 @@ fn identify_task(job: &TickJob) -> PersonaTask {
         Some(profile) => format!("{}\0{}", profile.permissions.as_str(), profile.prompt.as_deref().unwrap_or("")),
         None => job.wrapper.settings.command.join("\0"),
     };
-    PersonaTask { digest: Digest::of(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
+    PersonaTask { digest: Digest::sha256(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
 }
 
 /// Whether the tick's error line matches a configured pattern that has the tick's reason.

@@ -31,7 +31,7 @@ impl Enrolment {
     /// Parses the text of an enrolment file. Blank lines and `#` comments are skipped.
     pub fn parse(text: &str) -> Result<Self, EnrolmentError> {
         let mut nodes = BTreeMap::new();
-        for (index, line) in text.trim_start_matches('\u{feff}').split(['\n']).enumerate() {
+        for (index, line) in text.split(['\n']).enumerate() {
             let error = |problem| EnrolmentError { line: index + 1, problem };
             if line.trim_end().contains('\r') {
                 return Err(error("lines must end with a line feed".to_owned()));

@@ -10,6 +10,7 @@ use crate::identity::trust::TrustAnchor;
 use crate::list::{NodeList, parse_serial_comment};
 use crate::paths::FleetPaths;
 use crate::settings::{EtcdEndpoint, FleetSettings};
+use encoding_rs::UTF_8;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
@@ -65,15 +66,15 @@ pub fn load_or_create_key(paths: &FleetPaths) -> Result<SigningKey, IdentityErro
 pub(crate) fn read_enrolment_file(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
     let file = paths.enrolment_file();
     let unusable = |problem: String| IdentityError::File { path: file.clone(), problem };
-    let text = match files::read_text(&file, files::SMALL_FILE) {
+    let bytes = match files::read_regular(&file, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Enrolment::default()),
-        text => text.map_err(|error| unusable(error.to_string()))?,
+        bytes => bytes.map_err(|error| unusable(error.to_string()))?,
     };
     if ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd {
         check_owned_by_root(&paths.public_config_dir())?;
         check_owned_by_root(&file)?;
     }
-    Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))
+    Enrolment::parse(&UTF_8.decode(&bytes).0).map_err(|error| unusable(error.to_string()))
 }
 
 pub(crate) fn read_trust_anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<TrustAnchor> {

@@ -6,7 +6,7 @@ use super::slot::SlotGroup;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::closed_set;
-use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey, sign_tagged, verify_tagged};
+use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
 use zeta_bft_core::protocol::types::PublicKey;
 
 const STATUS_DOMAIN: &str = "zeta-bft/v1/fleet-status";
@@ -104,7 +104,7 @@ impl FleetNodeStatus {
         let mut payload = serde_json::to_value(self).expect("a status has a JSON form");
         payload[APPLIED_KEY] = serde_json::json!(applied);
         let payload = payload.to_string().into_bytes();
-        let signature = sign_tagged(key, STATUS_DOMAIN, &payload);
+        let signature = key.sign_with_tag(STATUS_DOMAIN, &payload);
         [HEXLOWER.encode(&signature).as_bytes(), b"\n", &payload].concat()
     }
 
@@ -126,7 +126,7 @@ impl FleetNodeStatus {
     }
 
     /// Reads which node list and certificates a node has applied, without verifying the signature of its status. `None`
-    /// if the node's zeta-bft version does not support the signed node list.
+    /// if the status does not say.
     pub(crate) fn parse_applied_unverified(value: &[u8]) -> Option<AppliedUpdates> {
         let payload: serde_json::Value = serde_json::from_slice(split_signature(value)?.1).ok()?;
         AppliedUpdates::deserialize(payload.get(APPLIED_KEY)?).ok()
@@ -158,5 +158,5 @@ fn is_signed_by(key: PublicKey, signature: &[u8], payload: &[u8]) -> bool {
     let Ok(signature) = HEXLOWER.decode(signature) else { return false };
     let Ok(signature) = <[u8; 64]>::try_from(signature) else { return false };
     let Ok(key) = VerifyingKey::new(key) else { return false };
-    verify_tagged(&key, STATUS_DOMAIN, payload, &signature).is_ok()
+    key.verify_with_tag(STATUS_DOMAIN, payload, &signature).is_ok()
 }

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 const NOW_MS: u64 = 1_700_000_000_000;
 
 fn key(node: &str) -> SigningKey {
-    SigningKey::from_seed(&Digest::of(node.as_bytes()).0)
+    SigningKey::from_seed(&Digest::sha256(node.as_bytes()).0)
 }
 
 fn servers(names: &[&str]) -> Enrolment {
@@ -210,7 +210,7 @@ fn a_slot_of_another_machine_or_with_an_unreadable_value_is_neither_used_nor_rel
 fn the_node_list_accepts_comments_and_crlf_and_reports_bad_lines() {
     let a = key("a").public();
     let expected = servers(&["a"]);
-    assert_eq!(Enrolment::parse(&format!("\u{feff}# nodes\r\n\r\n a\t{a} server # rack 1\r\n")).unwrap(), expected);
+    assert_eq!(Enrolment::parse(&format!("# nodes\r\n\r\n a\t{a} server # rack 1\r\n")).unwrap(), expected);
     assert_eq!(Enrolment::parse(&expected.to_string()).unwrap(), expected);
     for (line, problem) in [("b".into(), "expected"), ("b 12".into(), "64 hex"), (format!("a {a}"), "twice")] {
         let error = Enrolment::parse(&format!("a {a}\n{line}")).unwrap_err().to_string();

@@ -42,9 +42,9 @@ pub enum UnrecognisedCommand {
 impl ParsedCliCommand {
     /// Parses a direct call of a known CLI. It must pass exactly one prompt, and only options that a preset has.
     pub fn parse(argv: &[String]) -> Result<Self, UnrecognisedCommand> {
-        let harness = Harness::of_command(argv).ok_or(UnrecognisedCommand::NotACli)?;
+        let harness = Harness::from_command(argv).ok_or(UnrecognisedCommand::NotACli)?;
         let mut words = argv[1..].iter().map(String::as_str);
-        let adapter = preset::adapter(harness);
+        let adapter = harness.adapter();
         let needs_subcommand = !adapter.subcommands.is_empty();
         if needs_subcommand && !words.next().is_some_and(|word| adapter.subcommands.contains(&word)) {
             return Err(UnrecognisedCommand::NoPrompt);

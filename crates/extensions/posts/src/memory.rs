@@ -89,7 +89,7 @@ impl MemoryRefusal {
 }
 
 pub fn digest(text: &str) -> String {
-    Digest::of(text.as_bytes()).to_string()
+    Digest::sha256(text.as_bytes()).to_string()
 }
 
 /// Refuses a memory file's path if it is too long or too deep, has unusual characters, or looks like a credential or a

@@ -59,7 +59,7 @@ pub(super) fn policy_digest(
     let subjects = subjects.iter().map(|(name, policy)| (name.as_str(), canonical_subject(policy))).collect();
     let probes = probes.iter().map(|(name, probe)| (name.as_str(), probe)).collect();
     let canonical = CanonicalPolicy { version: 1, node_per_day, subjects, probes, runbooks };
-    Digest::of(&serde_json::to_vec(&canonical).expect("maps with text keys always serialise"))
+    Digest::sha256(&serde_json::to_vec(&canonical).expect("maps with text keys always serialise"))
 }
 
 fn canonical_subject(policy: &SubjectPolicy) -> CanonicalSubject<'_> {

@@ -13,6 +13,7 @@
 mod tests;
 
 use super::{ConfigError, check_owned_by_root, check_sources, read_sources, roster};
+use encoding_rs::UTF_8;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::fs::{self, Permissions};
@@ -310,8 +311,8 @@ fn files_ask_for_observe(paths: &Paths, copy: &[SourceFile]) -> bool {
     let file_asks_for_observe = |file: PathBuf| {
         let saved = copy.iter().find(|source| Path::new(&source.name) == file).map(|source| source.text.as_str());
         let bytes = files::read_regular(&file, super::files::MAX_BYTES).ok();
-        let text = bytes.as_deref().map(String::from_utf8_lossy);
-        let current = text.as_deref().map(|text| text.trim_start_matches('\u{feff}'));
+        let text = bytes.as_deref().map(|bytes| UTF_8.decode(bytes).0);
+        let current = text.as_deref();
         if let Some(edited) = current
             && current != saved
         {

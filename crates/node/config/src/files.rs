@@ -1,6 +1,7 @@
 //! Reads configuration files, within limits on their size and number.
 
 use super::{ConfigError, is_fragment};
+use encoding_rs::UTF_8;
 use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
@@ -19,29 +20,19 @@ pub fn read_argument(path: &Path) -> Result<SourceFile, ConfigError> {
     decode_utf8(path, files::read_regular_or_pipe(path, MAX_BYTES))
 }
 
-/// Turns the result of reading `path` into text, without a byte order mark. Rejects UTF-16 and invalid UTF-8.
+/// Turns the result of reading `path` into text. It must be UTF-8, with or without a byte order mark.
 fn decode_utf8(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<SourceFile, ConfigError> {
     let bytes = bytes.map_err(|source| ConfigError::Unreadable { path: path.into(), source })?;
-    let name = path.display().to_string();
-    // UTF-16 starts with its byte order mark, or else has a zero in every other byte.
-    let is_utf16 = matches!(
-        bytes[..],
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]
-    );
-    if is_utf16 {
-        return Err(ConfigError::Whole { file: name, message: "the file is UTF-16: save it as UTF-8".into() });
+    let (text, is_malformed) = UTF_8.decode_with_bom_removal(&bytes);
+    let source = SourceFile { name: path.display().to_string(), text: text.into_owned() };
+    if !is_malformed {
+        return Ok(source);
     }
 
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    let source = SourceFile { name, text: String::from_utf8_lossy(bytes).into_owned() };
-    match std::str::from_utf8(bytes) {
-        Ok(_) => Ok(source),
-        Err(error) => {
-            let at = error.valid_up_to();
-            let message = format!("byte {:#04x} is not valid UTF-8: save the file as UTF-8", bytes[at]);
-            Err(SourceLocation { source: source.into(), span: at..at }.error(message).into())
-        }
-    }
+    let at = source.text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+    Err(SourceLocation { source: source.into(), span: at..at }
+        .error("this is not UTF-8 text: save the file as UTF-8")
+        .into())
 }
 
 /// The configuration files in `conf.d`, sorted by name. The directory need not exist.

@@ -2,8 +2,8 @@
 
 use crate::Settings;
 use std::collections::BTreeSet;
+use zeta_bft_harness::Harness;
 use zeta_bft_harness::settings::DailyLimits;
-use zeta_bft_harness::{Harness, preset};
 use zeta_bft_posts::plan::Placement;
 
 /// One note for each daily limit of a persona or vendor that has no effect.
@@ -16,8 +16,8 @@ pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
         let planned = plan.and_then(|plan| plan.persona(id.as_str()));
         let limits = planned.map_or(persona.work.limits, |planned| planned.limits);
         // The output format is known only if the command runs the CLI directly. A script may select any format.
-        let is_direct = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
-        let is_plain = is_direct && !preset::adapter(cli).selects_json(&persona.command);
+        let is_direct = persona.work.ends_with_prompt || Harness::from_command(&persona.command).is_some();
+        let is_plain = is_direct && !cli.adapter().selects_json(&persona.command);
         notes.extend(ineffective_limit_note(id.as_str(), limits, cli, is_plain));
     }
 
@@ -50,7 +50,7 @@ fn notes_for_placements<'a>(
 
 /// A note if `cli` does not report what one of `limits` counts. `is_plain` says that it is run with plain text output.
 fn ineffective_limit_note(name: &str, limits: DailyLimits, cli: Harness, is_plain: bool) -> Option<String> {
-    let reports = preset::adapter(cli).usage_reporting;
+    let reports = cli.adapter().usage_reporting;
     let cli = cli.name();
 
     if is_plain || reports.tokens.is_none() {

@@ -129,7 +129,8 @@ impl ConfigSnapshot {
         let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
         let uses_roster = !matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_));
         let roster = uses_roster.then_some(self.roster.0);
-        Digest::of(&serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise")).to_string()
+        Digest::sha256(&serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise"))
+            .to_string()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{ConfigError, full_unit_name};
 use crate::Inputs;
+use wildmatch::WildMatch;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// The settings of the warnings about disks and about units that are not subjects.
@@ -36,7 +37,7 @@ impl NodeWarningSettings {
     }
 
     pub fn ignores_unit(&self, unit: &str) -> bool {
-        self.ignored_patterns.iter().any(|pattern| matches_pattern(pattern, unit))
+        self.ignored_patterns.iter().any(|pattern| WildMatch::new(pattern).matches(unit))
     }
 }
 
@@ -63,14 +64,4 @@ fn complete_pattern(text: &str) -> Option<String> {
 
     let can_match = ["*", ".service", ".mount", ".socket"].iter().any(|end| pattern.ends_with(end));
     (is_valid && can_match).then_some(pattern)
-}
-
-/// Whether `name` matches `pattern`, in which `*` stands for any text.
-fn matches_pattern(pattern: &str, name: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-
-    let Some(between) = name.strip_prefix(start).and_then(|name| name.strip_suffix(end)) else { return false };
-    // The parts between the stars must occur in that order.
-    middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }

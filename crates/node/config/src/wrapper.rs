@@ -67,7 +67,7 @@ impl WrapperSettings {
 
     /// Hashes the `Debug` form, so that a new field is covered automatically. Another build may get another digest.
     pub(crate) fn digest(&self) -> String {
-        Digest::of(format!("{self:?}").as_bytes()).to_string()
+        Digest::sha256(format!("{self:?}").as_bytes()).to_string()
     }
 }
 

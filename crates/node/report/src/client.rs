@@ -4,9 +4,9 @@ use std::time::Duration;
 use tonic::Response;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect_with_rare_pings;
 use zeta_bft_net::grpc::inspector::connect_inspect_service;
-use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
 use zeta_bft_status::overview::NodeOverview;
@@ -29,5 +29,5 @@ pub async fn fetch_overview(paths: &Paths) -> Option<NodeOverview> {
 pub async fn fetch_ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
     let channel = connect_with_rare_pings(&paths.wrapper_socket(persona)).await.ok()?.channel;
     let mut client = WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-    client.ticks(TicksRequest {}).await.ok().map(older_peers::read_response)
+    client.ticks(TicksRequest {}).await.ok().map(tonic::Response::into_inner)
 }

@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::Harness;
 use zeta_bft_harness::daily::DAY_MS;
-use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
@@ -71,7 +71,7 @@ fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Pr
     let how = command.map_or_else(|| "as the persona's user".to_owned(), |command| format!("with `{command}`"));
 
     let login = cli.map_or_else(|| "login".to_owned(), |cli| format!("{} login", cli.name()));
-    let advice = cli.and_then(|cli| preset::adapter(cli).login.expiry.as_ref()).map(|end| format!(" {}", end.advice));
+    let advice = cli.and_then(|cli| cli.adapter().login.expiry.as_ref()).map(|end| format!(" {}", end.advice));
 
     let text = format!("{persona}'s {login} is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
     let next_step = format!("Log in again {how}.{}", advice.unwrap_or_default());

@@ -120,12 +120,6 @@ pub async fn complete_page(paths: &Paths, notice: &Notice, limit: Duration) -> P
     }
 }
 
-/// [`complete_page`] as one line, after the node's name.
-pub async fn complete_page_line(paths: &Paths, notice: &Notice, limit: Duration) -> String {
-    let node = zeta_bft_config::load(paths).map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
-    format!("{node}{}", complete_page(paths, notice, limit).await)
-}
-
 /// The period that a notice is about: that of its outage, or else the time since its problem or the notice began.
 fn notice_span(notice: &Notice) -> OutageSpan {
     let outage_span = notice.outage.as_ref().and_then(|outage| outage.span());

@@ -94,8 +94,8 @@ pub(super) async fn fetch_observations(paths: &Paths, subject: &SubjectView, lim
         let socket = paths.agent_socket(&persona);
         let request = ExplainRequest { about: subject.name.clone() };
         requests.spawn(with_timeout(limit, async move {
-            let entries = connect_inspect_service(&socket).await?.explain(request).await.ok()?.into_inner().looks;
-            let mut observation = Observation::decode(entries)?;
+            let reply = connect_inspect_service(&socket).await?.explain(request).await.ok()?.into_inner();
+            let mut observation = Observation::decode(reply)?;
             // Trust the socket for the author, not the reply.
             observation.finding.persona = persona.to_string();
             Some(observation)

@@ -4,7 +4,6 @@
 
 pub mod alarm;
 pub mod children;
-mod compat;
 pub mod cpu;
 pub mod heartbeat;
 pub mod page;

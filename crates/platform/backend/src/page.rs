@@ -10,7 +10,6 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
@@ -24,43 +23,6 @@ const SOCKET_LIMIT: Duration = Duration::from_secs(10);
 /// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
 /// unit exits.
 const KEPT_FAILURES: usize = 32;
-
-/// An alert for the operator.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Page {
-    /// The name of the cause, such as `ladder_spent`.
-    pub cause: String,
-    /// The affected subject's name, or `node` if the page concerns the whole node.
-    pub subject: String,
-    pub text: String,
-}
-
-impl Page {
-    pub fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("texts are JSON")
-    }
-
-    /// Reads a page file that the warden wrote.
-    ///
-    /// # Errors
-    /// An I/O error, or `InvalidData` if the file is too long or is not a page.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        serde_json::from_slice(&read_page_bytes(path)?)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
-    }
-
-    /// Builds the page command. Cause, subject and text are in its environment, and the text is also its last argument.
-    /// Returns `None` if `argv` is empty.
-    pub fn command(&self, settings: &CommandSettings) -> Option<Command> {
-        let (program, args) = settings.argv.split_first()?;
-        let mut command = Command::new(program);
-        command.args(args).arg(&self.text).stdin(Stdio::null()).stdout(Stdio::null());
-        command.env("ZETA_BFT_PAGE_CAUSE", &self.cause).env("ZETA_BFT_PAGE_SUBJECT", &self.subject);
-        command.env("ZETA_BFT_PAGE_TEXT", &self.text);
-        Some(command)
-    }
-}
 
 /// Reads what the warden has left for a page unit, from its file or its socket.
 pub fn read_page_bytes(path: &Path) -> io::Result<Vec<u8>> {
@@ -121,24 +83,4 @@ pub(crate) fn read_failure(paths: &Paths, page_number: &str) -> Option<String> {
 
     let reason = untrusted::safe_line(&String::from_utf8_lossy(&bytes));
     if reason.is_empty() { None } else { Some(reason) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_round_trips_and_malformed_files_are_rejected() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("1");
-        let page = Page { cause: "ladder_spent".into(), subject: "otto".into(), text: "one \"line\"\nand more".into() };
-        std::fs::write(&file, page.to_bytes()).unwrap();
-        assert_eq!(Page::read(&file).unwrap(), page);
-        for bad in ["", "{}", "{\"cause\":\"a\",\"subject\":\"b\",\"text\":\"c\",\"argv\":[]}"] {
-            std::fs::write(&file, bad).unwrap();
-            assert_eq!(Page::read(&file).unwrap_err().kind(), io::ErrorKind::InvalidData, "{bad}");
-        }
-        std::fs::write(&file, vec![b' '; 20_000]).unwrap();
-        assert!(Page::read(&file).unwrap_err().to_string().contains("16384"));
-    }
 }

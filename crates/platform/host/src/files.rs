@@ -6,7 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Atomically creates a file. Fails with `AlreadyExists` if the path is taken.
@@ -57,15 +57,6 @@ pub fn read_regular(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("not a regular file"));
     }
     read_limited(file, max_bytes)
-}
-
-/// Whether `program`, a name on the `PATH` or an absolute path, is an executable file.
-pub fn is_installed(program: &str) -> bool {
-    let is_executable =
-        |path: PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
-
-    let Some(search_path) = std::env::var_os("PATH") else { return false };
-    std::env::split_paths(&search_path).any(|dir| is_executable(dir.join(program)))
 }
 
 /// The default size limit, for state files, unit files and other small files.

@@ -46,7 +46,7 @@ impl Paths {
     /// the system has none; otherwise the system paths.
     pub fn found() -> Self {
         let system = Self::system();
-        match Self::of_up() {
+        match Self::for_up() {
             Some(up) if !system.node_toml().exists() && up.node_toml().exists() => up,
             _ => system,
         }
@@ -54,7 +54,7 @@ impl Paths {
 
     /// The default directory of `zeta-bft up`: `$XDG_STATE_HOME/zeta-bft`, or `~/.local/state/zeta-bft`. `None`
     /// when neither variable names an absolute path.
-    pub fn of_up() -> Option<Self> {
+    pub fn for_up() -> Option<Self> {
         let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
         Some(Self::below(&state.join("zeta-bft")))

@@ -25,7 +25,7 @@ pub fn change_advice(path: &Path, condition: &str, commands: &[&str]) -> String 
     )
 }
 
-/// Quotes `path` for a shell, if it needs that. `shlex` is not used, because the root program links this crate.
+/// Quotes `path` for a shell, if it needs that. The root program uses this in its refusals, and does not link `shlex`.
 pub fn shell_quote_path(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@:".contains(c));

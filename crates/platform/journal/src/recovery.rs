@@ -52,6 +52,7 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
         instance: replay.boot.map(|(_, instance, _)| instance).unwrap_or_default(),
         boot: replay.boot.map(|(_, _, boot)| boot),
         ledgers: replay.ledgers.into_values().map(|(_, ledger)| ledger).collect(),
+        retries_today: stored_retries(records, codec),
         open_intents: replay.open_intents.into_values().map(|(_, intent)| intent).collect(),
         holds: replay.holds.into_values().map(|(_, hold)| hold).collect(),
         quarantined: replay.quarantined.into_iter().map(|(persona, (_, proof))| (persona, proof)).collect(),
@@ -110,7 +111,7 @@ pub fn last_roster<C: StatementCodec + Codec<CompactedHead>>(records: &[StoredRe
 
 /// Each subject's number of retries today, from its newest ledger record. A subject is left out if that record has no
 /// such count.
-pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
+fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
     let retry_counts = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
         Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::decode(&stored.encoded))),
         _ => None,

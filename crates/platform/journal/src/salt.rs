@@ -60,6 +60,6 @@ impl fmt::Debug for Salt {
 /// SHA-256, truncated to [`CHECKSUM_LEN`] bytes.
 pub(super) fn truncated_sha256(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut check = [0; CHECKSUM_LEN];
-    check.copy_from_slice(&Digest::of(bytes).0[..CHECKSUM_LEN]);
+    check.copy_from_slice(&Digest::sha256(bytes).0[..CHECKSUM_LEN]);
     check
 }

@@ -9,7 +9,6 @@ pub mod error;
 pub mod inspector;
 pub mod limits;
 mod low_wakeup_stream;
-pub mod older_peers;
 pub mod refusals;
 mod running;
 pub mod server;

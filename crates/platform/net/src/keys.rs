@@ -7,6 +7,7 @@
 //! * Every copy of the private key is zeroed when dropped.
 
 use ed25519_dalek::pkcs8::{DecodePrivateKey as _, EncodePrivateKey as _, KeypairBytes, spki::der::pem::LineEnding};
+use encoding_rs::UTF_8;
 use std::fs::{Metadata, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -95,15 +96,14 @@ pub fn load(path: &Path) -> Result<SigningKey, KeyFileError> {
     }
 
     // Allocate the full size now: a reallocation would leave an unzeroed copy of the key.
-    let mut pem = Zeroizing::new(String::with_capacity(MAX_BYTES as usize + 1));
-    (&mut file).take(MAX_BYTES).read_to_string(&mut pem).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => malformed("it is not UTF-8 text"),
-        _ => io(error),
-    })?;
+    let mut pem = Zeroizing::new(Vec::with_capacity(MAX_BYTES as usize + 1));
+    (&mut file).take(MAX_BYTES).read_to_end(&mut pem).map_err(io)?;
+    let (text, is_malformed) = UTF_8.decode_with_bom_removal(&pem);
+    if is_malformed {
+        return Err(malformed("it is not UTF-8 text"));
+    }
 
-    // Strip any byte order mark or blank lines that an editor or copy-and-paste added.
-    let text = pem.trim_start_matches('\u{feff}').trim();
-    let pair = KeypairBytes::from_pkcs8_pem(text).map_err(|error| malformed(&error.to_string()))?;
+    let pair = KeypairBytes::from_pkcs8_pem(text.trim()).map_err(|error| malformed(&error.to_string()))?;
     let key = SigningKey::from_seed(&pair.secret_key);
     match pair.public_key {
         Some(public) if PublicKey(public.to_bytes()) != key.public() => {

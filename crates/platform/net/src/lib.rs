@@ -1,6 +1,5 @@
 //! Transports between processes (gRPC, TLS, HTTP, pulse files), and the keys and roster that identify processes.
 
-pub mod compat;
 pub mod exposition;
 pub mod grpc;
 pub mod http;
@@ -9,6 +8,7 @@ pub mod keys;
 pub mod metrics;
 pub mod pulse;
 pub mod roster;
+pub mod route_table;
 pub mod socket_table;
 
 /// The messages of `proto/zeta/bft/v1`, with their gRPC clients and servers.

@@ -228,6 +228,7 @@ fn pasted_character_hint(text: &str, at: usize) -> Option<String> {
             '“' | '”' | '„' | '‘' | '’' => "a typographic quote: use \"",
             '\u{a0}' | '\u{202f}' => "a no-break space: use a plain space",
             '\u{200b}' | '\u{feff}' => "an invisible character: remove it",
+            '\0' => "a NUL character: save the file as UTF-8",
             _ => return None,
         };
         Some(format!("this line contains U+{:04X}, {advice}", u32::from(c)))

@@ -9,7 +9,6 @@ extern crate self as zeta_bft_core;
 #[allow(dead_code, unused_imports, reason = "the tests use only a part of it")]
 mod alerter;
 
-pub mod compat;
 #[cfg(feature = "fixtures")]
 pub mod fixture;
 pub mod protocol;

@@ -2,7 +2,6 @@
 //! states.
 
 pub mod action;
-mod compat;
 pub mod encoding;
 pub mod evidence;
 pub mod never;

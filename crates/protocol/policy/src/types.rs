@@ -231,7 +231,7 @@ bytes!(
 
 impl Digest {
     /// Computes the SHA-256 digest of `bytes`.
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn sha256(bytes: &[u8]) -> Self {
         use sha2::Digest as _;
         Self(sha2::Sha256::digest(bytes).into())
     }

@@ -83,7 +83,7 @@ impl<'a> Classifier<'a> {
     /// Creates a classifier for one CLI's output. The CLI is identified by `harness`, else by the program name in
     /// `command`, else by `vendor`.
     pub fn new(harness: Option<Harness>, command: &[String], vendor: &str, patterns: &'a [FaultPattern]) -> Self {
-        let cli = harness.or_else(|| Harness::of_command(command));
+        let cli = harness.or_else(|| Harness::from_command(command));
         let adapter = cli.or_else(|| preset::harness_for_vendor(vendor)).map(Harness::adapter);
         let expects_json = cli.is_some_and(|cli| cli.adapter().selects_json(command));
         Self { adapter, runs_cli: cli.is_some(), expects_json, patterns }

@@ -22,7 +22,7 @@ pub fn start_command(persona: &PersonaSettings) -> Option<Vec<String>> {
     let arguments = cli.adapter().login.start_args?;
 
     // Use the persona's own program if that is the CLI itself, and not a script around it.
-    let runs_cli = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
+    let runs_cli = persona.work.ends_with_prompt || Harness::from_command(&persona.command).is_some();
     let configured_program = if runs_cli { persona.command.first() } else { None };
     let program = match (configured_program, &persona.working_dir) {
         (Some(program), Some(dir)) if program.contains('/') => dir.join(program).display().to_string(),

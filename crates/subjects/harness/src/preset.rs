@@ -10,7 +10,6 @@ pub const BLOCKED_RETRY_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A vendor CLI that has an adapter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Harness {
     /// Claude Code.
     Claude,
@@ -31,7 +30,6 @@ pub enum Harness {
 /// The actions that the model may take without approval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Permissions {
     /// No permission flag is passed. The CLI's own settings apply.
     #[default]
@@ -73,7 +71,7 @@ impl Harness {
     /// Every harness. If a vendor has several CLIs, the usual one comes first.
     pub const ALL: &[Self] = &[Self::Claude, Self::Gemini, Self::Codex, Self::Qwen, Self::Grok, Self::Kiro, Self::Agy];
 
-    pub(super) fn adapter(self) -> &'static CliAdapter {
+    pub fn adapter(self) -> &'static CliAdapter {
         match self {
             Self::Claude => &clis::claude::ADAPTER,
             Self::Gemini => &clis::gemini::ADAPTER,
@@ -91,7 +89,7 @@ impl Harness {
     }
 
     /// Recognises a command by the file name of its program.
-    pub fn of_command(command: &[String]) -> Option<Self> {
+    pub fn from_command(command: &[String]) -> Option<Self> {
         let name = command.first()?.rsplit('/').next()?;
         Self::ALL.iter().copied().find(|harness| harness.program() == name)
     }
@@ -174,11 +172,6 @@ impl Harness {
 /// The CLI that normally talks to `vendor`.
 pub fn harness_for_vendor(vendor: &str) -> Option<Harness> {
     Harness::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
-}
-
-/// The adapter of `cli`. This is a free function, because a public method of [`Harness`] would be released API.
-pub fn adapter(cli: Harness) -> &'static CliAdapter {
-    cli.adapter()
 }
 
 /// The adapter of every CLI.

@@ -91,7 +91,7 @@ mod tests {
 
     fn parse(line: &str) -> (Harness, Vec<String>) {
         let argv: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        (Harness::of_command(&argv).unwrap(), argv)
+        (Harness::from_command(&argv).unwrap(), argv)
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub struct PersonaSettings {
 impl PersonaSettings {
     /// The CLI that the persona runs: the configured `harness`, or the one that its command names.
     pub fn cli(&self) -> Option<Harness> {
-        self.harness.or_else(|| Harness::of_command(&self.command))
+        self.harness.or_else(|| Harness::from_command(&self.command))
     }
 
     /// Like [`Self::cli`], but a script is assumed to start its vendor's CLI.
@@ -126,7 +126,7 @@ closed_set!(
 /// The default probe: `--version` for a known vendor CLI. Other programs get none, because that argument could do
 /// anything.
 pub fn default_probe(command: &[String]) -> Option<Vec<String>> {
-    let cli = Harness::of_command(command)?;
+    let cli = Harness::from_command(command)?;
     let program = command.first()?;
     Some(cli.probe(Some(program)))
 }

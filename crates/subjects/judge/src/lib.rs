@@ -279,7 +279,7 @@ impl TickUnderReview<'_> {
             TickSymptom::CallsCannotRun => (Reason::TickFailed, Some("calls cannot run".to_owned())),
             TickSymptom::Blocked => (Reason::TickFailed, None),
         };
-        let failure_digest = failure_text.map(|text| Digest::of(text.as_bytes()).to_string());
+        let failure_digest = failure_text.map(|text| Digest::sha256(text.as_bytes()).to_string());
 
         let is_on_trial = cli.is_on_trial();
         let calls_ran_before = symptom == TickSymptom::CallsCannotRun

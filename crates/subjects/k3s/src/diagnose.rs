@@ -7,7 +7,6 @@ mod changes;
 pub mod input;
 mod lifecycle;
 pub mod order;
-mod pasted;
 mod scene;
 mod warm_up;
 

@@ -16,7 +16,6 @@
 
 pub mod advice;
 pub mod collector;
-pub mod compat;
 pub mod decision;
 pub mod diagnose;
 pub mod inspect;

@@ -3,8 +3,8 @@
 use crate::node::POLL_INTERVAL;
 use std::path::Path;
 use std::time::Duration;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use zeta_bft_diagnosis::request::DiagnosisRequest;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::client::connect;
@@ -49,7 +49,7 @@ pub(crate) async fn choose_runbook(wrapper_socket: &Path, question_digest: &str,
     answer.await.unwrap_or_else(|why| Answer { runbook: None, why })
 }
 
-/// Repeats `call` until it returns an answer. Fails if the wrapper is too old, or stays unreachable for too long.
+/// Repeats `call` until it returns an answer. Fails if the wrapper stays unreachable for too long.
 async fn poll_until_answered<T, F: Future<Output = Result<Option<T>, Status>>>(
     call: impl Fn() -> F,
 ) -> Result<T, String> {
@@ -58,9 +58,6 @@ async fn poll_until_answered<T, F: Future<Output = Result<Option<T>, Status>>>(
         match call().await {
             Ok(Some(answer)) => return Ok(answer),
             Ok(None) => last_reply_at = clock::now(),
-            Err(status) if status.code() == Code::Unimplemented => {
-                return Err("the wrapper runs an older zeta-bft; restart it".to_owned());
-            }
             Err(status) if clock::now() >= last_reply_at + UNREACHABLE_LIMIT => {
                 return Err(format!("cannot ask the wrapper: {:?} {}", status.code(), status.message()));
             }

@@ -1,8 +1,8 @@
 //! Tells the operator how to give the agents a credential, and configures one that arrives after k3s was guarded.
 
 use super::add_config_fragment;
-use crate::commands::error::Failure;
 use std::path::Path;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guard::{self, K3sInstallation};

@@ -1,8 +1,8 @@
 //! Installs the RBAC manifests on a k3s server, and keeps them up to date. One that the operator has edited is kept.
 
 use super::{SHARE_DIR, write_and_report};
-use crate::commands::error::Failure;
 use std::path::{Path, PathBuf};
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
 use zeta_bft_settings::platform::current_platform;
@@ -62,7 +62,7 @@ impl RbacManifest {
 
     /// Whether `text` is a version of this manifest that some release has shipped, and so has not been edited.
     fn was_shipped(&self, text: &[u8]) -> bool {
-        self.shipped_digests.contains(&Digest::of(text).to_string().as_str())
+        self.shipped_digests.contains(&Digest::sha256(text).to_string().as_str())
     }
 
     /// Copies the manifest into k3s's `server/manifests`, unless the operator has edited the copy that is there.
@@ -107,7 +107,7 @@ mod tests {
             assert!(
                 manifest.was_shipped(&text),
                 "add {} to the versions of {}",
-                Digest::of(&text),
+                Digest::sha256(&text),
                 manifest.source_name
             );
         }

@@ -33,7 +33,7 @@ fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let health = json["subjects"][0]["health"].as_str().unwrap().to_owned();
 
     let metrics = WardenMetrics::new(&policy.clone().into(), &[], true);
-    metrics.set_view(&zeta_bft_core::compat::wire::recode(&shown));
+    metrics.set_view_gauges(&shown);
     let scrape = metrics.exposition().render(zeta_bft_net::exposition::ExpositionFormat::Text);
     let set = |line: &&str| line.starts_with("zeta_bft_subject_health{subject=\"otto\"") && line.ends_with(" 1");
     let wanted = format!("zeta_bft_subject_health{{subject=\"otto\",health=\"{health}\"}} 1");

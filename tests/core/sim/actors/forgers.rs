@@ -131,7 +131,7 @@ impl Actor for PoisonRoster {
             if rng.chance(50) {
                 vote.header.roster = roster.digest();
             } else {
-                vote.header.policy = Digest::of(b"a policy of its own");
+                vote.header.policy = Digest::sha256(b"a policy of its own");
             }
             lies.push(Lie::ToWarden(signer.seal(&vote)));
 
@@ -205,12 +205,17 @@ impl Actor for Mutator {
         match rng.below(5) {
             0 => beat.attestations.reverse(),
             1 => beat.attestations.extend(beat.attestations.clone()),
-            2 => beat.receipt = JournalHead { seq: u64::MAX, hash: Digest::of(b"a head") },
+            2 => beat.receipt = JournalHead { seq: u64::MAX, hash: Digest::sha256(b"a head") },
             3 => beat.health = u32::MAX,
             _ => {
                 let persona = signer.other_persona(rng, context.personas);
                 let key = signer.seen.last().map_or(signer.session_key.public(), |e| e.key);
-                beat.heads.push(Head { persona, session_key: key, seq: rng.below(40), digest: Digest::of(b"a head") });
+                beat.heads.push(Head {
+                    persona,
+                    session_key: key,
+                    seq: rng.below(40),
+                    digest: Digest::sha256(b"a head"),
+                });
             }
         }
         lies.extend(context.to_all(&signer.seal(&beat)));

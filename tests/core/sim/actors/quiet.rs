@@ -30,7 +30,7 @@ impl Actor for SelectivelySilent {
         let beat = signer.heartbeat(context.now, context.truth);
         let mut all = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
-            let chosen = u64::from(Digest::of(episode.subject.as_str().as_bytes()).0[0]) ^ favour;
+            let chosen = u64::from(Digest::sha256(episode.subject.as_str().as_bytes()).0[0]) ^ favour;
             if let Some(class) = (context.truth)(&episode.subject).filter(|_| chosen.is_multiple_of(2)) {
                 let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
                 all.extend(context.to_all(&signer.seal(&vote)));

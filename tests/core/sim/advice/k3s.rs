@@ -51,7 +51,7 @@ impl Run {
         let said = match fault.filter(|_| *name == self.name) {
             Some(fault) => Attestation {
                 reason: Reason::CannotSee,
-                observation: Digest::of(fault.as_bytes()),
+                observation: Digest::sha256(fault.as_bytes()),
                 ..said(name.as_str(), Verdict::Down, Some(FaultClass::Broken))
             },
             None => Attestation { reason: Reason::TickOk, ..said(name.as_str(), Verdict::Up, None) },

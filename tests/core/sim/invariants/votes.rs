@@ -64,7 +64,7 @@ impl Checker {
         let mut keys: BTreeMap<PublicKey, (PersonaId, Digest)> = BTreeMap::new();
         for session in sessions {
             let session = session.open::<Session>(&self.warden, &self.codec).map_err(|e| format!("a session: {e}"))?;
-            keys.insert(session.session_key, (session.persona.clone(), Digest::of(&session.boot.0)));
+            keys.insert(session.session_key, (session.persona.clone(), Digest::sha256(&session.boot.0)));
         }
 
         let mut vendors = BTreeSet::new();

@@ -99,7 +99,7 @@ pub fn roster(personas: usize, f: u32, q: u32) -> Arc<Roster> {
             warden: warden_key().public(),
             operator: SigningKey::from_seed(&[0x6f; 32]).public(),
         };
-        let digest = Digest::of(&Codec::<RosterStatement>::encode(&Proto, &statement));
+        let digest = Digest::sha256(&Codec::<RosterStatement>::encode(&Proto, &statement));
         Arc::new(Roster::new(statement, digest).expect("the plan's roster is sound"))
     };
     ROSTERS.with_borrow_mut(|rosters| rosters.entry((personas, f, q)).or_insert_with(make).clone())

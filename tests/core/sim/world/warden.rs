@@ -11,8 +11,7 @@ use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::agent::AgentInput;
-use zeta_bft_core::protocol::policy::DefaultLimits;
-use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::policy::{DefaultLimits, SubjectKind};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
@@ -71,8 +70,7 @@ impl World {
             // The disk failed, so the warden cannot start. Retry later, as systemd would.
             return self.after(Duration::from_millis(300), Event::StartWarden);
         };
-        let mut options =
-            WardenOptions { stored_retries: self.journal.stored_retries(&self.codec), ..WardenOptions::default() };
+        let mut options = WardenOptions::default();
         if self.plan.default_limits {
             let all = || self.policy.subjects.keys().cloned().collect();
             options.default_limits = DefaultLimits {

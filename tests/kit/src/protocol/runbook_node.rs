@@ -487,11 +487,10 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
     let recovered = recover(&records, None, &roster.verifying_key(roster.statement().warden).unwrap(), &CODEC);
     assert_eq!(recovered.damage, None);
     let policy = Arc::new(setup.policy.clone());
-    let entropy = Digest::of(&recovered.head.hash.0).0;
+    let entropy = Digest::sha256(&recovered.head.hash.0).0;
     let boot = BootId([boots; 16]);
     let options = WardenOptions {
         default_limits: setup.default_limits.clone(),
-        stored_retries: zeta_bft_journal::stored_retries(&records, &CODEC),
         runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
         quote_untrusted: Some(str::to_owned),
         fleet: setup.in_fleet.then(FleetOptions::default),

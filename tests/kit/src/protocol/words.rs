@@ -24,7 +24,7 @@ pub fn attest(
             Some(FaultClass::Hang) => Reason::PingSilent,
             Some(_) => Reason::TickFailed,
         },
-        observation: Digest::of(b"a lie"),
+        observation: Digest::sha256(b"a lie"),
         observed_at: now,
         resume_at: None,
     }

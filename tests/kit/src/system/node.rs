@@ -9,10 +9,10 @@ use std::fmt::Write as _;
 use std::fs;
 use std::ops::Deref;
 use std::time::Duration;
-use zeta_bft::journal;
-use zeta_bft::protocol::record::Record;
-use zeta_bft::protocol::statement::{Codec as _, Receipt, ReceiptKind};
-use zeta_bft::wire::Proto;
+
+use zeta_bft_core::protocol::record::Record;
+use zeta_bft_core::protocol::statement::{Codec as _, Receipt, ReceiptKind};
+use zeta_bft_core::wire::Proto;
 
 /// The timeout for any wait whose duration is not under test.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -200,7 +200,7 @@ impl Node {
     /// Reads all receipts from the journal file, so it works while the warden is down.
     pub fn receipts(&self) -> Vec<Receipt> {
         let bytes = fs::read(self.file(JOURNAL)).expect("a journal");
-        let scan = journal::scan(&bytes);
+        let scan = zeta_bft_journal::scan(&bytes);
         assert!(scan.damage.is_none(), "{:?}", scan.damage);
         let records = scan.records.iter().map(|stored| Proto.decode(&stored.encoded).expect("a record"));
         let receipt = |record: Record| match record {

@@ -7,8 +7,7 @@ use std::time::Duration;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, PERSONAS, WATCH};
 use testkit::system::stage::Stage;
-use zeta_bft::protocol::statement::Outcome;
-use zeta_bft::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::statement::{ActionOutcome, ReceiptKind};
 
 super::tests! {
     a_warden_killed_in_any_phase_executes_nothing_twice,
@@ -39,7 +38,8 @@ fn nothing_was_executed_twice(node: &Node) {
         match receipt.kind {
             ReceiptKind::Intent => assert!(intents.insert(attempt), "{attempt:?} has two INTENTs"),
             ReceiptKind::Outcome => {
-                let inferred = [Some(Outcome::Inferred), Some(Outcome::Abandoned), Some(Outcome::Unconfirmed)];
+                let inferred =
+                    [Some(ActionOutcome::Inferred), Some(ActionOutcome::Abandoned), Some(ActionOutcome::Unconfirmed)];
                 if !inferred.contains(&receipt.outcome) {
                     ends.entry(attempt).or_default().push(receipt.outcome);
                 }
@@ -107,7 +107,7 @@ fn a_warden_restarted_alone_with_a_changed_configuration_still_repairs(
     let lior = node.unit("zeta-lior.service");
     node.signal("zeta-lior.service", "KILL");
     node.await_until("the repair succeeds", || {
-        node.receipts().iter().any(|receipt| receipt.outcome == Some(Outcome::Ok))
+        node.receipts().iter().any(|receipt| receipt.outcome == Some(ActionOutcome::Ok))
     });
     node.await_replaced("zeta-lior.service", &lior);
     node.await_healthy();
@@ -288,7 +288,7 @@ fn crashes_are_repaired_on_a_full_disk(stage: &'static Stage) -> Result<(), Unav
     // Truncate the journal's preallocated space and fill the disk again. The warden must then free space by deleting
     // the older of two fake archive files.
     node.ask(&["systemctl", "stop", "zeta-bft-warden.service"]);
-    let used = zeta_bft::journal::scan(&std::fs::read(node.file("/var/lib/zeta-bft/warden/warden.journal"))?).end;
+    let used = zeta_bft_journal::scan(&std::fs::read(node.file("/var/lib/zeta-bft/warden/warden.journal"))?).end;
     let [oldest, newest] = [1, 2].map(|last| format!("{last:020}-{:016}.journal", 0));
     node.sh(&format!(
         "cd /var/lib/zeta-bft/warden && rm ../filler && truncate -s {used} warden.journal && mkdir archive \
@@ -339,7 +339,7 @@ fn a_unit_that_starts_instantly_is_recorded_as_repaired(stage: &'static Stage) -
         node.await_replaced("worker.service", &old);
         node.await_state("worker", "healthy");
     }
-    let wrong: Vec<_> = outcomes().into_iter().filter(|(outcome, _)| *outcome != Some(Outcome::Ok)).collect();
+    let wrong: Vec<_> = outcomes().into_iter().filter(|(outcome, _)| *outcome != Some(ActionOutcome::Ok)).collect();
     assert!(wrong.is_empty(), "{} of {KILLS} successful restarts were signed as {wrong:?}", wrong.len());
 
     let unprivileged = node.exec_as("zeta-otto", &["zeta-bft", "history", "--json"]);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use testkit::system::lab::{Done, Unavailable};
 use testkit::system::node::{Config, Node, Unit, WATCH};
 use testkit::system::stage::Stage;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 super::tests! {
     a_flood_of_refused_requests_blocks_no_repair_and_undoes_no_stop,

@@ -11,9 +11,9 @@ use testkit::system::kube::{self, CREDENTIAL};
 use testkit::system::lab::{Unavailable, await_lasting, run};
 use testkit::system::node::{Config, Node, PATIENCE, WATCH};
 use testkit::system::stage::Stage;
-use zeta_bft::clock;
-use zeta_bft::protocol::statement::ReceiptKind;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 super::tests! {
     k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them,
@@ -168,7 +168,7 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     nodes.iter().for_each(Node::await_healthy);
 
     servers.form_fleet();
-    let joined = zeta_bft::clock::now();
+    let joined = zeta_bft_host::clock::now();
     let before = servers.intents();
 
     // Cut one server off from the network, then make k3s fail on all three.

@@ -9,7 +9,7 @@ use first_node::{
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, PATIENCE, PERSONAS, WATCH};
 use testkit::system::stage::{self, Stage};
-use zeta_bft::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::statement::ReceiptKind;
 
 super::tests! {
     installing_the_package_and_running_init_starts_a_committee,

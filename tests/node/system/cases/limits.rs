@@ -3,7 +3,7 @@
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
-use zeta_bft::protocol::statement::ReceiptKind;
+use zeta_bft_core::protocol::statement::ReceiptKind;
 
 super::tests! {
     sixty_four_subjects_with_sixteen_steps_each_are_watched_and_repaired,

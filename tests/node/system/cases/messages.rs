@@ -144,7 +144,7 @@ fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Sta
 
     node.sh("systemctl start other && systemctl stop zeta-bft.target 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
     node.sh("systemctl kill -s KILL shop other && rm /srv/ok").expect_ok();
-    let failed_at = zeta_bft::clock::now();
+    let failed_at = zeta_bft_host::clock::now();
     node.holds_for(UNSEEN, "nothing is paged", || sent(&node, "").is_none());
     node.sh("systemctl start zeta-bft.target").expect_ok();
 
@@ -156,7 +156,7 @@ fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Sta
     }
 
     node.sh("systemctl start shop other && touch /srv/ok").expect_ok();
-    let lasted = zeta_bft::clock::now().saturating_since(failed_at).as_secs();
+    let lasted = zeta_bft_host::clock::now().saturating_since(failed_at).as_secs();
     for ending in ["shop works again after ", "no unit is left to report after "] {
         let notice = await_sent(&node, ending);
         let seconds = notice.split_once(ending).and_then(|(_, rest)| rest.split_once(" s")?.0.parse::<u64>().ok());

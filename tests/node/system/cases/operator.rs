@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Config, Node, PATIENCE, WATCH};
 use testkit::system::stage::Stage;
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 super::tests! {
     stopped_disabled_masked_and_removed_units_are_left_alone,

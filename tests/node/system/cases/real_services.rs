@@ -14,7 +14,7 @@ use testkit::system::node::Node;
 use testkit::system::outcomes::{setting, setup};
 use testkit::system::stage::{self, Stage};
 use testkit::webhook::Request;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
 
 super::tests! {
     real_services_are_repaired_when_broken_and_left_alone_when_busy,

@@ -14,7 +14,6 @@ super::tests! {
     a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets,
     a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts,
     a_step_runs_after_a_boot_on_which_the_policy_cannot_be_saved,
-    units_that_run_zeta_bft_hand_and_rung_still_repair,
     a_move_aside_step_renames_the_file,
     a_step_for_one_persona_cannot_write_to_another_home,
     a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user,
@@ -284,9 +283,10 @@ fn a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts(
     Ok(())
 }
 
-/// Boots a node with these extra files and repairs a crash with a `run` step. Checks that `program` is the binary that
+/// Boots a node with these extra files and repairs a crash with a `run` step. Checks that `zeta-bft-root`
 /// runs both the executor and the step.
-fn repair_with(stage: &'static Stage, files: &[(&str, &str)], program: &str) -> Result<Node, Unavailable> {
+fn repair_with(stage: &'static Stage, files: &[(&str, &str)]) -> Result<Node, Unavailable> {
+    let program = "/usr/bin/zeta-bft-root";
     let run = "action = 'run'\nargv = ['/bin/sh', '-c', 'readlink /proc/$PPID/exe']";
     let machine = stage.with_committee()?;
     files.iter().try_for_each(|(path, text)| machine.prepare(path, text))?;
@@ -306,21 +306,12 @@ fn a_step_runs_after_a_boot_on_which_the_policy_cannot_be_saved(stage: &'static 
         ("/etc/fstab", "tmpfs /var/lib/zeta-bft-config tmpfs size=4k,mode=755 0 0\n"),
         ("/etc/tmpfiles.d/filler.conf", "f /var/lib/zeta-bft-config/filler - - - - x\n"),
     ];
-    let node = repair_with(stage, &full_disk, "/usr/bin/zeta-bft-root")?;
+    let node = repair_with(stage, &full_disk)?;
     let files = || node.ask(&["sh", "-c", "cd /var/lib/zeta-bft-config && stat -c '%n %U %a' *.json || true"]);
     assert_eq!(files(), "");
     node.ask(&["mount", "-o", "remount,size=1m", "/var/lib/zeta-bft-config"]);
     node.await_until("both files are saved", || files() == "last-valid.json root 644\nroot-policy.json root 600");
     Ok(())
-}
-
-fn units_that_run_zeta_bft_hand_and_rung_still_repair(stage: &'static Stage) -> Result<(), Unavailable> {
-    let runs = |command| format!("[Service]\nExecStart=\nExecStart=/usr/bin/zeta-bft {command}\n");
-    let drop_ins = [
-        ("/etc/systemd/system/zeta-bft-hand.service.d/old.conf", &*runs("hand")),
-        ("/etc/systemd/system/zeta-bft-rung@.service.d/old.conf", &*runs("rung %i")),
-    ];
-    repair_with(stage, &drop_ins, "/usr/bin/zeta-bft").map(drop)
 }
 
 fn a_move_aside_step_renames_the_file(stage: &'static Stage) -> Result<(), Unavailable> {

@@ -10,7 +10,7 @@ use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::Node;
 use testkit::system::stage::Stage;
 use testkit::system::vendors::{self, MODULES, mock};
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 super::tests! {
     five_real_clis_report_api_failures_without_a_restart_and_a_damaged_one_is_rolled_back,

@@ -6,7 +6,7 @@ use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::Node;
 use testkit::system::stage::Stage;
 use testkit::system::vendors::{self, MODULES, mock};
-use zeta_bft::clock;
+use zeta_bft_host::clock;
 
 super::tests! {
     gemini_survives_the_loss_of_its_interpreter_and_of_its_prefix,

@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
 use std::process::{Child, Stdio};
-use zeta_bft::backend::process::protocol::Request;
+use zeta_bft_backend::process::protocol::UpRequest;
 
 struct Daemon(Child);
 
@@ -32,7 +32,7 @@ fn tcp_probe(bytes: usize) -> String {
 
 /// Answers as the service manager: all subjects run, and every caller is otto's agent.
 fn report_running(directory: &TestDir, agent_pid: u32) {
-    let boot = zeta_bft::clock::boot_id().unwrap().to_string();
+    let boot = zeta_bft_host::clock::boot_id().unwrap().to_string();
     let owner = json!({ "subject": "otto/agent", "main_pid": agent_pid, "invocation": boot });
     let unit = move |subject: &str| {
         json!({
@@ -49,9 +49,9 @@ fn report_running(directory: &TestDir, agent_pid: u32) {
         for mut stream in listener.incoming().flatten() {
             let Some(Ok(request)) = BufReader::new(&stream).lines().next() else { continue };
             let answer = match serde_json::from_str(&request) {
-                Ok(Request::Watch) => json!({ "units": (["otto/agent", "fits", "over", "loud"].map(&unit)) }),
-                Ok(Request::Read { subject }) => json!({ "unit": unit(&subject) }),
-                Ok(Request::UnitOf { .. }) => json!({ "owner": owner }),
+                Ok(UpRequest::Watch) => json!({ "units": (["otto/agent", "fits", "over", "loud"].map(&unit)) }),
+                Ok(UpRequest::Read { subject }) => json!({ "unit": unit(&subject) }),
+                Ok(UpRequest::UnitOf { .. }) => json!({ "owner": owner }),
                 _ => continue,
             };
             let _ = writeln!(stream, "{answer}");

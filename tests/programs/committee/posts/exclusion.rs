@@ -83,12 +83,12 @@ fn a_damaged_scheduler_state_file_ends_a_failover_without_running_a_persona_twic
 
 #[test]
 fn a_wrapper_refuses_a_tick_request_from_a_process_that_is_not_a_guard_post() {
-    use zeta_bft::wire::v1::RunRequest;
-    use zeta_bft::wire::v1::host_service_client::HostServiceClient;
+    use zeta_bft_net::v1::RunRequest;
+    use zeta_bft_net::v1::host_service_client::HostServiceClient;
     let node = start("");
-    let socket = node.paths.wrapper_socket(&zeta_bft::protocol::types::PersonaId::new("vera").unwrap());
+    let socket = node.paths.wrapper_socket(&zeta_bft_core::protocol::types::PersonaId::new("vera").unwrap());
     let refusal = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let channel = zeta_bft::grpc::client::connect(&socket).await.unwrap().channel;
+        let channel = zeta_bft_net::grpc::client::connect(&socket).await.unwrap().channel;
         HostServiceClient::new(channel).run(tokio_stream::once(RunRequest::default())).await.unwrap_err()
     });
     assert_eq!(refusal.code(), tonic::Code::PermissionDenied);

@@ -178,7 +178,7 @@ fn releasing_or_restarting_a_persona_ends_its_wait_for_a_vendors_quota() {
         await_row(&node, "otto", "why", "failover: anthropic is out of quota");
         clear(&node, "quota-anthropic");
         let until: jiff::Timestamp = board(&node)["cooldowns"][0]["until"].as_str().unwrap().parse().unwrap();
-        let wait = until.as_second() - i64::try_from(zeta_bft::clock::unix().as_secs()).unwrap();
+        let wait = until.as_second() - i64::try_from(zeta_bft_host::clock::since_unix_epoch().as_secs()).unwrap();
         assert!((600..=900).contains(&wait), "{wait} s");
         if restart {
             kill(node.pid("otto"), Signal::KILL);

@@ -6,8 +6,8 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 pub const REPOSITORY: &str = "acme/pages";
 pub const TOKEN: &str = "github_pat_constructed";

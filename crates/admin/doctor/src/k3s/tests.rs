@@ -1,6 +1,5 @@
 use super::*;
 use crate::accounts::fixture::{PASSWD, cast};
-use crate::filter::IpPrefix;
 use crate::finding::FindingLevel;
 use crate::units;
 use proptest::prelude::*;
@@ -207,10 +206,8 @@ fn a_worker_whose_agents_cannot_reach_its_servers_gets_the_command_that_allows_t
 
 proptest! {
     #[test]
-    fn the_pem_and_address_parsers_never_panic(text in any::<String>(), list in "[0-9a-f:./ ]{0,40}") {
+    fn the_pem_parsers_never_panic(text in any::<String>()) {
         let _ = (certificate_bodies(&text), certificate_matches_key(&text, &text));
-        for prefix in IpPrefix::parse_list(&list) {
-            let _ = prefix.contains(IpAddr::from([10, 0, 0, 1])) || prefix.contains(IpAddr::from([0u16; 8]));
-        }
+
     }
 }

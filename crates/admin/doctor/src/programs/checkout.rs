@@ -119,7 +119,7 @@ fn sharing_problems(
     persona_checkout: &PersonaCheckout,
 ) -> Option<Vec<String>> {
     let uid = persona_checkout.uid?;
-    let mut accounts = Accounts::of(file_system).ok()?;
+    let mut accounts = Accounts::read(file_system).ok()?;
     accounts.ask_for_uid(uid);
     let user = accounts.user_of(uid)?;
     let groups =

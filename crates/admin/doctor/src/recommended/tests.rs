@@ -24,7 +24,7 @@ fn bare_file() -> String {
 
 fn report(text: &str, stopped: &[PersonaId], platform: Platform) -> DoctorReport {
     let settings = parse(text, "node.toml", &Paths::below("/d".as_ref())).unwrap();
-    DoctorReport::of(check(&settings, stopped, platform).as_slice())
+    DoctorReport::from_sections(check(&settings, stopped, platform).as_slice())
 }
 
 fn notes(text: &str, stopped: &[PersonaId]) -> Vec<String> {

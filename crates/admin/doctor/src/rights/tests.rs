@@ -50,8 +50,9 @@ fn sudo_for_everything_is_an_error_and_for_one_command_a_warning() {
         ("(root) /bin/true", ("sudo-command", FindingLevel::Warning)),
         ("(ann) /bin/true", ("sudo-other", FindingLevel::Warning)),
     ] {
-        let listed =
-            crate::sudoers::of_sudo(&format!("User zeta-otto may run the following commands on n:\n    {rule}\n"));
+        let listed = crate::sudoers::parse_sudo_rights(&format!(
+            "User zeta-otto may run the following commands on n:\n    {rule}\n"
+        ));
         let said = BTreeMap::from([("zeta-otto".to_owned(), listed.unwrap())]);
         let mut section = ReportSection::new(CheckGroup::Rights);
         check_users(&plain().node(), &cast(), &Accounts::parse(PASSWD, ""), &said, &mut section);

@@ -100,7 +100,7 @@ impl Node {
     }
 
     fn identity(&self, name: &str) -> TlsIdentity {
-        let identity = TlsIdentity::new(TlsPaths::of_agent(&self.paths, &persona(name)), &self.key(name)).unwrap();
+        let identity = TlsIdentity::new(TlsPaths::for_agent(&self.paths, &persona(name)), &self.key(name)).unwrap();
         tokio::spawn(identity.clone().follow(|_| {}));
         identity
     }
@@ -456,7 +456,7 @@ fn inspector_identity(node: &Node, directory: &Path, (key, pem): &(SigningKey, S
     for (from, to) in [(node.paths.tls_ca(), "ca.crt"), (node.paths.roster(), "roster")] {
         std::fs::copy(from, directory.join(to)).unwrap();
     }
-    TlsIdentity::new(TlsPaths::of_inspector(directory), key).unwrap()
+    TlsIdentity::new(TlsPaths::for_inspector(directory), key).unwrap()
 }
 
 #[tokio::test]

@@ -9,15 +9,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, connect, read_body};
 
-/// CA bundle paths on Debian and NixOS, on Fedora, and on Alpine and Arch.
-const SYSTEM_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
 /// Maximum bytes of a response's body that are read.
 const MAX_BODY: usize = 4096;
@@ -128,21 +125,13 @@ fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     in_body.and_then(seconds).or(in_header)
 }
 
-/// Builds a connector that trusts the system's first usable CA bundle, and also the file `ca`.
+/// Builds a connector that trusts the system's CAs, and also the file `ca`.
 fn tls_connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
     let mut roots = rustls::RootCertStore::empty();
-    let mut add = |file: &Path| {
-        let pem = files::read_regular(file, MAX_BUNDLE).map_err(|error| error.to_string())?;
-        let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
-        if added == 0 { Err("it holds no PEM certificate".to_owned()) } else { Ok(()) }
-    };
-
-    let mut bundles =
-        std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from));
-    let has_bundle = bundles.any(|bundle| add(&bundle).is_ok());
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     match ca {
-        Some(ca) => add(ca).map_err(|why| format!("cannot use `ca` {}: {why}", ca.display()))?,
-        None if !has_bundle => {
+        Some(ca) => add_ca_file(&mut roots, ca).map_err(|why| format!("cannot use `ca` {}: {why}", ca.display()))?,
+        None if roots.is_empty() => {
             return Err("this system has no CA bundle; install ca-certificates, or set `ca` in [page]".into());
         }
         None => {}
@@ -152,6 +141,12 @@ fn tls_connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+fn add_ca_file(roots: &mut rustls::RootCertStore, file: &Path) -> Result<(), String> {
+    let pem = files::read_regular(file, MAX_BUNDLE).map_err(|error| error.to_string())?;
+    let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
+    if added == 0 { Err("it holds no PEM certificate".to_owned()) } else { Ok(()) }
 }
 
 fn describe_handshake_error(error: &io::Error) -> String {

@@ -5,8 +5,9 @@ use super::secret::SecretFile;
 use crate::destination::Destination;
 use crate::notice::{self, DeliveryError, Notice, RetryAdvice, Topic};
 use std::io;
+use std::process::{Command, Stdio};
 use std::time::Duration;
-use zeta_bft_backend::page::{CommandSettings, Page};
+use zeta_bft_backend::page::CommandSettings;
 use zeta_bft_host::output_tail::OutputTail;
 use zeta_bft_host::paths::Paths;
 
@@ -18,8 +19,13 @@ pub(super) async fn run(
     origin: PageOrigin<'_>,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
-    let page = Page { text: notice.full_text(), ..notice.to_legacy_page() };
-    let mut command = page.command(settings).ok_or("the page command is empty")?;
+    let (program, args) = settings.argv.split_first().ok_or("the page command is empty")?;
+    let text = notice.full_text();
+    let mut command = Command::new(program);
+    command.args(args).arg(&text).stdin(Stdio::null());
+    command.env("ZETA_BFT_PAGE_TEXT", text);
+    command.env("ZETA_BFT_PAGE_CAUSE", &notice.topic.cause);
+    command.env("ZETA_BFT_PAGE_SUBJECT", notice.topic.subject_or_node());
     command.env("ZETA_BFT_PAGE_NODE", origin.node);
     command.env("ZETA_BFT_PAGE_KEY", problem_key(origin, &notice.topic));
     command.env("ZETA_BFT_PAGE_STATUS", notice.status());
@@ -30,7 +36,6 @@ pub(super) async fn run(
     command.env("ZETA_BFT_PAGE_STARTED_AT", notice::format_rfc3339(notice.started_ms));
     command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
 
-    let program = command.get_program().display().to_string();
     let (mut child, output) =
         spawn_with_output(command).map_err(|error| format!("cannot run the page command {program}: {error}"))?;
     match tokio::time::timeout(settings.limit, child.wait()).await {
@@ -48,7 +53,7 @@ pub(super) async fn run(
     }
 }
 
-fn spawn_with_output(mut command: std::process::Command) -> io::Result<(tokio::process::Child, OutputTail)> {
+fn spawn_with_output(mut command: Command) -> io::Result<(tokio::process::Child, OutputTail)> {
     let (reader, writer) = io::pipe()?;
     command.stdout(writer);
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;

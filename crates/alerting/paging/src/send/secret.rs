@@ -1,6 +1,7 @@
 //! The files that hold the destinations' secret URLs and tokens.
 
 use crate::destination::Destination;
+use encoding_rs::UTF_8;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use zeta_bft_host::files;
@@ -40,8 +41,8 @@ pub(super) fn read_secret(file: &SecretFile, count: usize) -> Result<Vec<String>
         read => read.map_err(|error| format!("cannot read {name}: {error}"))?,
     };
 
-    let text = String::from_utf8_lossy(&bytes);
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+    let (text, ..) = UTF_8.decode(&bytes);
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let values: Vec<_> = lines.map(str::to_owned).collect();
     let is_ascii = values.iter().all(|value| value.bytes().all(|byte| byte.is_ascii_graphic()));
     if is_ascii && (values.is_empty() || values.len() == count) {

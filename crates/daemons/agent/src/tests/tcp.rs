@@ -21,7 +21,7 @@ fn node() -> (Node, Ca) {
     let envelope = Envelope::seal(node.roster.statement(), &key("operator"), &Proto);
     std::fs::write(paths.roster(), encode_envelope(&envelope)).unwrap();
     node.roster = Arc::new(Roster::open(&envelope, &Proto).unwrap());
-    let (ca, _) = Ca::of(&paths, &node.roster, &paths.ca_key()).unwrap();
+    let (ca, _) = Ca::load_or_create(&paths, &node.roster, &paths.ca_key()).unwrap();
     ca.certify_agents(&paths, &node.roster, LEAF_LIFE).unwrap();
     for name in PERSONAS {
         let listen = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -96,7 +96,7 @@ async fn agents_configured_for_tcp_connect_without_their_unix_sockets() {
 async fn a_certificate_is_accepted_only_for_its_own_persona() {
     let (node, _) = node();
     let vera = node.start("vera");
-    let lior = TlsIdentity::new(TlsPaths::of_agent(&node.settings.paths, &persona("lior")), &key("lior")).unwrap();
+    let lior = TlsIdentity::new(TlsPaths::for_agent(&node.settings.paths, &persona("lior")), &key("lior")).unwrap();
     let channel = dial(&lior, address(&node, "vera")).await;
     let status = greet(channel.clone(), "otto").await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
@@ -116,7 +116,7 @@ async fn an_inspector_is_read_only_and_its_handshake_is_counted() {
     ca.certify_inspector(paths, &node.roster, &laptop, directory.path(), LEAF_LIFE).unwrap();
     let vera = node.start("vera");
     let key = keys::load(&directory.path().join("inspector.pem")).unwrap();
-    let identity = TlsIdentity::new(TlsPaths::of_inspector(directory.path()), &key).unwrap();
+    let identity = TlsIdentity::new(TlsPaths::for_inspector(directory.path()), &key).unwrap();
     let channel = dial(&identity, address(&node, "vera")).await;
     let everything = v1::QuorumRequest::default();
     let view = InspectServiceClient::new(channel.clone()).quorum(everything).await.unwrap().into_inner();

@@ -89,10 +89,10 @@ pub fn fingerprint(paths: &Paths) -> String {
         let target = path.canonicalize().unwrap_or_default();
         let access = |path: &Path| path.metadata().ok().map(|meta| (meta.uid(), meta.mode()));
         let access: Vec<_> = path.ancestors().chain(target.ancestors()).map(access).collect();
-        let content = files::read_regular(path, MAX_FILE_BYTES).ok().map(|bytes| Digest::of(&bytes).0);
+        let content = files::read_regular(path, MAX_FILE_BYTES).ok().map(|bytes| Digest::sha256(&bytes).0);
         format!("{path:?} {access:?} {content:?}\n")
     };
-    Digest::of(config_watch::input_files(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
+    Digest::sha256(config_watch::input_files(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
 }
 
 /// The saved policy, if it was compiled from `input_fingerprint` and only this user can change it.

@@ -27,7 +27,7 @@ fn compile(paths: &Paths) -> io::Result<CompiledPolicy> {
         ladder: vec![RootLadderStep(RungPolicy { action, consent: Consent::Quorum })],
     };
     let policy = RootPolicy {
-        digest: Digest::of(text.as_bytes()).to_string(),
+        digest: Digest::sha256(text.as_bytes()).to_string(),
         acts: true,
         subjects: vec![subject],
         runbooks: Vec::new(),
@@ -64,7 +64,7 @@ fn node() -> (tempfile::TempDir, Paths) {
 
 fn request(text: &str) -> ActionRequest {
     let subject = SubjectName::new("tunnel").unwrap();
-    let policy = Digest::of(text.as_bytes());
+    let policy = Digest::sha256(text.as_bytes());
     let run = Incarnation::default();
     let class = FaultClass::Crash;
     ActionRequest { subject, step: StepId::Ladder(0), run, class, policy, ordered_at: clock::now() }
@@ -127,7 +127,7 @@ fn a_policy_is_refused_if_the_files_changed_while_it_was_compiled() {
 #[test]
 fn a_step_never_runs_the_command_of_a_stale_policy() {
     let (_dir, paths) = node();
-    let run = |compile| crate::run_step(&PolicyStore::new(paths.clone(), compile), Path::new(""), "tunnel-0", false);
+    let run = |compile| crate::program::run_step(&PolicyStore::new(paths.clone(), compile), "tunnel-0", false);
     let output = || fs::read_to_string(paths.rung_output("tunnel-0")).ok();
     // Alter the saved policy but keep its fingerprint valid. The step must compile a new policy and ignore the saved
     // one.

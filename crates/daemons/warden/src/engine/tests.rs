@@ -79,7 +79,7 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
     };
     let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
 
-    let metrics = WardenMetrics::for_policy(&policy, &[], false);
+    let metrics = WardenMetrics::new(&policy, &[], false);
     let parts = EngineParts {
         committee: Committee {
             roster: Arc::clone(&roster),

@@ -4,7 +4,7 @@ use crate::process::CommandRunner;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
-use zeta_bft_harness::{Harness, ProcessEnd, ToolUse, preset};
+use zeta_bft_harness::{Harness, ProcessEnd, ToolUse};
 use zeta_bft_host::files;
 use zeta_bft_judge::shorten_line;
 use zeta_bft_rollback::home::cli_home;
@@ -62,7 +62,7 @@ fn stamp_startup_files() -> u64 {
 }
 
 fn uses_login_shell(cli: Option<Harness>) -> bool {
-    cli.is_none_or(|cli| preset::adapter(cli).uses_login_shell)
+    cli.is_none_or(|cli| cli.adapter().uses_login_shell)
 }
 
 /// The shell to test: `$SHELL` if the CLI uses a login shell and that is bash or zsh, or else bash, or else sh.
@@ -74,7 +74,7 @@ fn shell_program(cli: Option<Harness>) -> String {
         return path;
     }
 
-    let fallback = if files::is_installed("bash") { "bash" } else { "sh" };
+    let fallback = if which::which("bash").is_ok() { "bash" } else { "sh" };
     fallback.to_owned()
 }
 

@@ -15,7 +15,6 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::{ProcessEnd, TickClassification};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{FailureWeight, TickVerdict};
-use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::wrapper_service_server::WrapperService;
 use zeta_bft_net::v1::{PingRequest, PingResponse, TicksRequest, TicksResponse};
 use zeta_bft_untrusted as untrusted;
@@ -193,7 +192,7 @@ impl WrapperService for TickProgress {
 
     async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
         let reported = self.lock_state();
-        Ok(older_peers::response_with_headers(TicksResponse {
+        Ok(Response::new(TicksResponse {
             error_line: reported.error_line.clone(),
             failing_since_ms: reported.failing_since_ms,
             ..TicksResponse::from(&reported.state)

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
 use zeta_bft_harness::adapter::SessionStorage;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Harness, ProcessEnd, preset, rule_errors, sessions};
+use zeta_bft_harness::{Classifier, Harness, ProcessEnd, rule_errors, sessions};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::home::cli_home;
 
@@ -50,7 +50,7 @@ pub(crate) async fn run_tick(
     if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
         run = runner.run_command(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
-    } else if preset::adapter(cli).sessions.flag_leaves_no_files {
+    } else if cli.adapter().sessions.flag_leaves_no_files {
         // The flags have kept the CLI from storing a session. Skip the search for its files, which can be slow.
         return Some(run);
     }
@@ -72,7 +72,7 @@ async fn find_direct_cli(
     let is_preset = settings.work.ends_with_prompt;
     let cli = match harness {
         Some(cli) if is_preset => cli,
-        _ => Harness::of_command(command)?,
+        _ => Harness::from_command(command)?,
     };
     if settings.keep_sessions || sessions::relies_on_sessions(cli, command) {
         return Some(DirectCli { cli, keeps_sessions: true });
@@ -110,7 +110,7 @@ impl SessionCleanup {
     pub(crate) async fn remove_files(self, session_id: Option<&str>, scratch: Option<&Path>) {
         let scratch = scratch.and_then(|dir| dir.file_name()?.to_str());
         let mut searches = Vec::new();
-        for storage in preset::adapter(self.cli).sessions.storage {
+        for storage in self.cli.adapter().sessions.storage {
             if let Some(session_id) = session_id {
                 let short = session_id.split('-').next().unwrap_or(session_id);
                 let fill = |pattern: &str| pattern.replace("{id}", session_id).replace("{short}", short);

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::budget::{self, RunSpending, TokenPrice};
 use zeta_bft_harness::daily::{UsageCounts, today_utc};
 use zeta_bft_harness::session_totals::SessionTotals;
-use zeta_bft_harness::{Harness, preset, question, reading, sessions};
+use zeta_bft_harness::{Harness, question, reading, sessions};
 
 const HELP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -109,7 +109,7 @@ impl CostTracker {
         let before = totals.clone();
         let own_spending = totals.subtract_earlier_runs(
             reported,
-            preset::adapter(cli).usage_reporting,
+            cli.adapter().usage_reporting,
             sessions::relies_on_sessions(cli, &job.argv),
         );
         if *totals != before {

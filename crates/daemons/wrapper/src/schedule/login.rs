@@ -8,10 +8,10 @@ use crate::process::probe;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_harness::TickClassification;
 use zeta_bft_harness::login::{self, LoginStatus};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::settings_files::{CliDirectories, managed_rules};
-use zeta_bft_harness::{TickClassification, preset};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
@@ -116,7 +116,7 @@ impl LoginWatch {
 /// Nothing else from the login's file leaves this function.
 pub(crate) async fn read_expiry_ms(settings: &PersonaSettings) -> Option<u64> {
     let cli = settings.likely_cli()?;
-    let expiry_spec = preset::adapter(cli).login.expiry.as_ref()?;
+    let expiry_spec = cli.adapter().login.expiry.as_ref()?;
     let working_dir = settings.working_dir.clone().unwrap_or_default();
     let read = move || {
         let directories =

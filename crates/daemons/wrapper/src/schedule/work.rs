@@ -235,7 +235,7 @@ impl WorkTracker {
         self.progress_error = None;
         let was_stalled = self.stall().is_some();
         let output = format!("{:?} {:?}", progress.command, run.capture.stdout().after(0));
-        let digest = Some(Digest::of(output.as_bytes()).to_string());
+        let digest = Some(Digest::sha256(output.as_bytes()).to_string());
         let state = &mut self.state;
         if digest == state.progress {
             state.ticks_without_progress = state.ticks_without_progress.saturating_add(good_ticks);

@@ -9,7 +9,6 @@
 
 use super::plan::{self, ChangeSteps, FleetChange, FleetPlan};
 use super::{SetupError, bundle, file_error, read_file};
-use crate::abbreviate_names;
 use crate::enrolment::Enrolment;
 use crate::etcd::cluster::Member;
 use crate::etcd::store::FleetStore;
@@ -17,7 +16,7 @@ use crate::etcd::{EtcdError, PROBE_LIMIT};
 use crate::identity::trust::TrustAnchor;
 use crate::identity::{CA_CERTIFICATE, CLIENT_CERTIFICATE, SIGNED_LIST, STATUS_KEY};
 use crate::members::{self, EtcdHealth};
-use crate::slot::{HeldSlot, SlotGroup, UnlockRecord};
+use crate::slot::{HeldSlot, UnlockRecord};
 use crate::status::FleetNodeStatus;
 use std::path::Path;
 use std::time::Duration;
@@ -78,9 +77,6 @@ pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Resu
     }
     check_directory_is_current(directory, &before, &mut store).await?;
     check_member_change(&before, &steps, &health, &listed)?;
-    if server_names(&steps.plan).count() > server_names(&before).count() {
-        check_server_versions(&mut store, &before).await?;
-    }
     let abandoned_slots = match &steps.departing_node {
         Some(node) => check_departure(&mut store, &before, &enrolment, node, unlock).await?,
         None => Vec::new(),
@@ -222,32 +218,6 @@ fn check_member_change(
     let staying_up = staying.iter().filter(|member| is_member_up(member)).count();
     members::check_quorum_after_change(staying.len(), staying_up, added_host.is_some())
         .map_err(|refusal| refused(refusal, "`zeta-bft fleet` shows each member's health"))
-}
-
-fn server_names(plan: &FleetPlan) -> impl Iterator<Item = &String> {
-    plan.nodes.iter().filter(|(_, group)| **group == SlotGroup::Server).map(|(node, _)| node)
-}
-
-/// Refuses to add a server while an existing server runs an older zeta-bft. The older version would not know the new
-/// server, and might restart its own k3s while the new server is down.
-async fn check_server_versions(store: &mut FleetStore, plan: &FleetPlan) -> Result<(), ChangeError> {
-    let mut older = Vec::new();
-    // The status of an older version does not say which node list it has applied.
-    let visit = |node: &str, value: &[u8]| {
-        if plan.nodes.get(node) == Some(&SlotGroup::Server)
-            && FleetNodeStatus::parse_applied_unverified(value).is_none()
-        {
-            older.push(node.to_owned());
-        }
-    };
-    store.for_each_status(visit).await?;
-    if older.is_empty() {
-        return Ok(());
-    }
-    Err(refused(
-        format!("an older version runs on {}, which would not count a new server", abbreviate_names(&older)),
-        "upgrade zeta-bft there first, or retire a server that is gone",
-    ))
 }
 
 /// Checks that the node may leave the fleet. Returns the repair slots that it still holds. The caller frees them after

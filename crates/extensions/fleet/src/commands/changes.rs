@@ -96,7 +96,6 @@ enum NodeProgress {
     Confirmed,
     Behind,
     Silent,
-    OlderVersion,
     /// The node has the new node list, but still has an old certificate.
     OldCertificate,
 }
@@ -121,14 +120,13 @@ async fn await_confirmations(
         let visit = |node: &str, value: &[u8]| {
             let status = FleetNodeStatus::verify(value, &steps.plan.cluster, node, enrolment).ok();
             let Some((progress, status)) = nodes.get_mut(node).zip(status) else { return };
-            *progress = match FleetNodeStatus::parse_applied_unverified(value) {
-                None => NodeProgress::OlderVersion,
-                Some(applied) if applied.list_serial < steps.plan.serial && status.is_stale(clock::unix_ms()) => {
-                    NodeProgress::Silent
-                }
-                Some(applied) if applied.list_serial < steps.plan.serial => NodeProgress::Behind,
-                Some(applied) if applied.certificates_end < renewed_until => NodeProgress::OldCertificate,
-                Some(_) => NodeProgress::Confirmed,
+            let applied = FleetNodeStatus::parse_applied_unverified(value).unwrap_or_default();
+            *progress = if applied.list_serial < steps.plan.serial {
+                if status.is_stale(clock::unix_ms()) { NodeProgress::Silent } else { NodeProgress::Behind }
+            } else if applied.certificates_end < renewed_until {
+                NodeProgress::OldCertificate
+            } else {
+                NodeProgress::Confirmed
             };
             let limit = Duration::from_millis(status.interval_ms) * 2 + CONFIRM_SLACK;
             keep_waiting |= *progress == NodeProgress::Behind && clock::now().saturating_since(started) < limit;
@@ -151,7 +149,6 @@ async fn await_confirmations(
     for (progress, text) in [
         (NodeProgress::Behind, "not confirmed; check `journalctl -u zeta-bft-fleet` there".to_owned()),
         (NodeProgress::Silent, "silent; a node follows as soon as it reaches etcd".to_owned()),
-        (NodeProgress::OlderVersion, format!("an older version, which ignores the change; upgrade it, or {join}")),
         (NodeProgress::OldCertificate, format!("a certificate that etcd cannot deliver is not renewed; {join}")),
     ] {
         let names = nodes_with(progress);

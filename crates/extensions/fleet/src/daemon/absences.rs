@@ -37,8 +37,6 @@ pub(super) struct NodeAbsences {
     pub(super) silent: Vec<String>,
     /// The nodes that have not joined in time, in the same order.
     pub(super) unjoined: Vec<String>,
-    /// When a node that had no recent absence last went missing.
-    pub(super) newest_absence_at: Option<Timestamp>,
     recent: BTreeMap<String, Absence>,
 }
 
@@ -67,9 +65,12 @@ impl NodeAbsences {
 
         // Count a new absence for each missing node whose last one is over. A new entry starts out as over.
         for (node, since_ms) in missing {
-            let absence = self.recent.entry(node).or_insert_with(|| {
-                self.newest_absence_at = Some(now);
-                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_missing_at: now }
+            let absence = self.recent.entry(node).or_insert(Absence {
+                first_ms: since_ms,
+                since_ms,
+                count: 0,
+                is_over: true,
+                last_missing_at: now,
             });
             if std::mem::take(&mut absence.is_over) {
                 absence.since_ms = since_ms;

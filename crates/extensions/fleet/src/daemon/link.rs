@@ -8,7 +8,6 @@ use tonic::{Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 use zeta_bft_net::grpc::client::connect;
-use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
@@ -48,9 +47,7 @@ impl WardenClient {
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
     pub(super) async fn report_and_poll(&mut self, report: v1::FleetReport) -> WardenPoll {
-        let send = async |channel| {
-            FleetGateServiceClient::new(channel).report(older_peers::request_with_headers(report)).await
-        };
+        let send = async |channel| FleetGateServiceClient::new(channel).report(report).await;
         let gate = call_warden(&mut self.gate_channel, &self.paths.gate_socket(), send).await;
         let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
         let view = call_warden(&mut self.inspect_channel, &self.paths.0.inspect_socket(), ask).await;

@@ -165,7 +165,6 @@ impl EtcdLoop {
             blocker: self.blocker.as_deref().map(untrusted::safe_line),
             alerts: self.active_alerts(poll),
             cleared: self.cleared_alerts(),
-            newest_silence_ns: self.absences.newest_absence_at.map(Timestamp::as_nanos),
         }
     }
 

@@ -14,8 +14,8 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::StandardStream;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_rare_pings};
-use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
 use zeta_bft_untrusted as untrusted;
@@ -94,7 +94,7 @@ impl WrapperCall {
             Err(error) => return WrapperCallOutcome::NotStarted(error.to_string()),
         };
 
-        let request = older_peers::request_with_headers(request).map(tokio_stream::once);
+        let request = tokio_stream::once(request);
         let TickClaim { persona, instance, post, placement, .. } = &self.claim;
         let mut lines = match client.run(request).await {
             Ok(response) => response.into_inner(),

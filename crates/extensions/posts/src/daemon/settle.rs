@@ -27,7 +27,6 @@ use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
-use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{CollectRequest, CollectResponse, HostedResult, LatestRequest, LatestResponse};
 use zeta_bft_untrusted as untrusted;
@@ -66,7 +65,7 @@ impl<B: Backend> GuardPost<B> {
             let request = CollectRequest { instance: instance.clone() };
             let response = self.ask_wrapper(member, async |mut client| client.collect(request).await).await;
 
-            match response.map(older_peers::read_response) {
+            match response.map(tonic::Response::into_inner) {
                 Some(answer) if answer.running => {}
                 Some(answer) if answer.known => state = self.record_result(facts, claim, answer, is_stranded).await?,
                 Some(_) if expired || is_stranded => {

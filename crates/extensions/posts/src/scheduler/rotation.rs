@@ -112,5 +112,5 @@ fn dimension_value(placement: &Placement, dimension: RotationDimension) -> &str 
 
 /// A pseudo-random sort key derived from `seed` and `name`.
 fn shuffle_key(seed: u64, name: &str) -> Digest {
-    Digest::of(format!("{seed} {name}").as_bytes())
+    Digest::sha256(format!("{seed} {name}").as_bytes())
 }

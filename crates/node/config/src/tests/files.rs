@@ -53,9 +53,10 @@ fn error_of(bytes: &[u8]) -> String {
 fn an_encoding_error_names_the_encoding_or_character() {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     for text in [GOOD.to_owned(), format!("\u{feff}{GOOD}")] {
-        assert_eq!(error_of(&utf16(&text)), "node.toml: the file is UTF-16: save it as UTF-8");
+        let error = error_of(&utf16(&text));
+        assert!(error.starts_with("node.toml:") && error.contains("save the file as UTF-8"), "{error}");
     }
-    assert!(error_of(b"f = 1\n# caf\xe9\n").starts_with("node.toml:2:6: byte 0xe9 is not valid UTF-8"));
+    assert!(error_of(b"f = 1\n# caf\xe9\n").starts_with("node.toml:2:6: this is not UTF-8 text"));
     assert!(error_of("mode = “act”".as_bytes()).contains("U+201C, a typographic quote"));
     assert!(error_of("mode\u{a0}= 'act'".as_bytes()).contains("U+00A0, a no-break space"));
 }

@@ -58,7 +58,7 @@ fn configured_k3s_keys_appear_in_the_settings() {
     assert_eq!(observer.credential, ApiCredential::Certificate { certificate: "/x/c".into(), key: "/x/k".into() });
     assert_eq!(observer.others, ["10.0.0.2:6443".parse().unwrap()]);
     assert_eq!((config.grace, config.failed_looks), (Duration::from_secs(300), 7));
-    assert_eq!(config.turn, RestartTurn::of("n1", NodeRole::Server));
+    assert_eq!(config.turn, RestartTurn::for_node("n1", NodeRole::Server));
     assert_eq!(
         (config.window, config.ignored),
         (MaintenanceWindow::parse("23:00-01:00"), vec!["ping-fails".to_owned()])
@@ -102,7 +102,7 @@ fn a_maintenance_window_is_a_daily_time_range_that_may_span_midnight() {
     assert!(!holds("02:00-05:30", 119) && !holds("02:00-05:30", 330));
     assert!(holds("23:00-01:00", 23 * 60) && holds("23:00-01:00", 59));
     assert!(!holds("23:00-01:00", 60) && !holds("23:00-01:00", 23 * 60 - 1));
-    let late = RestartTurn::of("server-1", NodeRole::Server);
+    let late = RestartTurn::for_node("server-1", NodeRole::Server);
     let opens =
         (0..180).find(|minute| MaintenanceWindow::parse("02:00-05:00").unwrap().contains((120 + minute) * 60, late));
     assert!(opens.is_some_and(|minute| (1..=90).contains(&minute)), "half of it at most is left to others: {opens:?}");

@@ -3,9 +3,10 @@
 use super::files;
 use crate::document::SourceLines;
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::path::Path;
 use zeta_bft_k3s::inspect::parse_local_ipv4_addresses;
+use zeta_bft_net::route_table::{Route, parse_routes};
 
 /// The names of links that exist once per pod.
 const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
@@ -14,7 +15,7 @@ const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
 pub(crate) fn read(root: &Path) -> SourceLines {
     let optional = |path: &str| files::read_trimmed(root.join(path)).unwrap_or_default();
     let mut routes: Vec<_> =
-        files::read_trimmed(root.join("proc/net/route"))?.lines().filter_map(parse_ipv4_route).collect();
+        parse_routes(&files::read_trimmed(root.join("proc/net/route"))?).map(describe_ipv4_route).collect();
     routes.extend(optional("proc/net/ipv6_route").lines().filter_map(parse_ipv6_route));
     routes.sort_by_key(|(prefix, _)| *prefix);
     let (default, specific) = routes.split_at(routes.partition_point(|(prefix, _)| *prefix == 0));
@@ -58,18 +59,12 @@ fn describe_link(path: &Path) -> Option<String> {
     Some(format!("{name} ({state}, mtu {})", files::read_trimmed(path.join("mtu")).ok()?))
 }
 
-/// Parses a line of `/proc/net/route` into the route's prefix length and its description.
-fn parse_ipv4_route(line: &str) -> Option<(u32, String)> {
-    let [link, target, gateway, _, _, _, _, mask, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let prefix = parse_ipv4(mask)?.to_bits().count_ones();
-    let via = match parse_ipv4(gateway) {
-        Some(gateway) if !gateway.is_unspecified() => format!(" via {gateway}"),
-        _ => String::new(),
-    };
-    let device = if link == "*" { "blackhole or unreachable".to_owned() } else { format!("dev {link}") };
-    Some((prefix, format!("{}/{prefix}{via} {device}", parse_ipv4(target)?)))
+/// A route's prefix length and its description.
+fn describe_ipv4_route(Route { iface, destination, gateway, mask, .. }: Route) -> (u32, String) {
+    let prefix = mask.to_bits().count_ones();
+    let via = if gateway.is_unspecified() { String::new() } else { format!(" via {gateway}") };
+    let device = if iface == "*" { "blackhole or unreachable".to_owned() } else { format!("dev {iface}") };
+    (prefix, format!("{destination}/{prefix}{via} {device}"))
 }
 
 /// Parses a line of `/proc/net/ipv6_route` into the route's prefix length and its description. Loopback, multicast and
@@ -89,11 +84,6 @@ fn parse_ipv6_route(line: &str) -> Option<(u32, String)> {
         _ => String::new(),
     };
     Some((prefix, format!("{target}/{prefix}{via} dev {link}")))
-}
-
-/// Parses four bytes that the kernel printed as a number in host byte order.
-pub(super) fn parse_ipv4(hex: &str) -> Option<Ipv4Addr> {
-    Some(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes().into())
 }
 
 fn parse_ipv6(hex: &str) -> Option<Ipv6Addr> {

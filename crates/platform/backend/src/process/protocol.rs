@@ -5,12 +5,11 @@
 //! units, then one [`UpAnswer::Unit`] per change. After [`UpAnswer::Stopping`] no unit is started. That answer is also
 //! the reply to an action that the stop has cut short, and whose result is therefore unknown.
 //!
-//! Any process that can open the socket may read. [`UpRequest::Act`] and [`UpRequest::Page`] are accepted only from the
+//! Any process that can open the socket may read. [`UpRequest::Act`] is accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.
 
 pub use zeta_bft_host::socket::{LINE_MAX, LineError, read_line, write_line};
 
-use crate::page::Page;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
@@ -29,8 +28,6 @@ pub enum UpRequest {
     UnitOf { pid: u32 },
     /// Acts on a unit. Only the warden may send it.
     Act(SerialisedPermit),
-    /// Asks for a page to be delivered to the operator. Only the warden may make this request.
-    Page(Page),
 }
 
 /// The serialised form of an [`ActionPermit`].

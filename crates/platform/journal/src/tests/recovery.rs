@@ -169,7 +169,7 @@ fn the_days_retries_are_those_of_the_newest_ledger_record_and_survive_compaction
 
     let records = bench.records();
     crate::compact(&mut bench.journal, super::SALT, &records, &bench.key, &Proto).unwrap();
-    assert_eq!(crate::stored_retries(&bench.records(), &Proto), [(subject("lior"), 300)].into());
+    assert_eq!(bench.recover().retries_today, [(subject("lior"), 300)].into());
     assert_eq!(bench.recover().ledgers.iter().map(|ledger| ledger.tokens).collect::<Vec<_>>(), [1, 2]);
 }
 

@@ -220,7 +220,7 @@ pub enum InboxLane {
 impl InboxLane {
     /// Chooses the queue from the envelope's domain (its message type), which is not verified yet. A message falsely
     /// labelled as a vote is read sooner, but then fails verification.
-    pub fn of(envelope: &Envelope) -> Self {
+    pub fn for_envelope(envelope: &Envelope) -> Self {
         if envelope.domain == Domain::Vote { Self::Vote } else { Self::Other }
     }
 }

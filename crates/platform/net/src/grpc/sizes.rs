@@ -23,7 +23,7 @@ pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_AGENTS * 2 * VERDICT_BYTES + PRO
 
 /// A verdict or vote has two names of up to 64 bytes, and a few words and numbers.
 const VERDICT_BYTES: usize = 256;
-/// A subject's share of the problem list, which a view holds as sentences and as fields (JSON, for an older client).
+/// A subject's share of the problem list, which a view holds as sentences and as fields.
 const PROBLEMS_PER_SUBJECT: usize = 32 * 1024;
 
 /// The limit of a request that holds only names, numbers and at most one line of text, in bytes. A larger request is

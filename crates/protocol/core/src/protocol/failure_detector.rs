@@ -68,12 +68,12 @@ enum ResponseKind {
 
 impl HangDetector {
     /// Creates a detector for a process that is pinged once per `interval`.
-    pub fn of_pings(interval: Duration, hang_timeout: Duration) -> Self {
+    pub fn for_pings(interval: Duration, hang_timeout: Duration) -> Self {
         Self::new(ResponseKind::Pings, interval, hang_timeout)
     }
 
     /// Creates a detector for a process that sends a heartbeat once per `interval`.
-    pub fn of_heartbeats(interval: Duration, hang_timeout: Duration) -> Self {
+    pub fn for_heartbeats(interval: Duration, hang_timeout: Duration) -> Self {
         Self::new(ResponseKind::Heartbeats, interval, hang_timeout)
     }
 

@@ -101,8 +101,6 @@ pub struct KernelConfig<C> {
     pub roster: Arc<Roster>,
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
-    /// The day's retries of each subject whose newest ledger record counts them.
-    pub stored_retries: BTreeMap<SubjectName, u32>,
     pub runbooks: Vec<Runbook>,
     pub boot: BootId,
     pub codec: C,
@@ -168,8 +166,7 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
         now: Timestamp,
         wall_ms: u64,
     ) -> StartedKernel<C, P> {
-        let KernelConfig { key, roster, policy, default_limits, stored_retries, runbooks, boot, codec, entropy } =
-            config;
+        let KernelConfig { key, roster, policy, default_limits, runbooks, boot, codec, entropy } = config;
         let total_uptime = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let mut kernel = Self {
             key: Arc::new(key),
@@ -205,7 +202,7 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             kernel.subjects.insert(name.clone(), subject);
         }
         kernel.recover_receipts(recovered);
-        kernel.recover_retries(recovered, &stored_retries);
+        kernel.recover_retries(recovered);
         kernel.recover_runbooks(recovered);
 
         let mut interrupted = None;
@@ -256,7 +253,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let mut bytes = [0; 40];
         bytes[..32].copy_from_slice(&self.entropy);
         bytes[32..].copy_from_slice(&self.nonces_issued.to_be_bytes());
-        Nonce::from_slice(&Digest::of(&bytes).0[..16]).expect("16 of 32 bytes")
+        Nonce::from_slice(&Digest::sha256(&bytes).0[..16]).expect("16 of 32 bytes")
     }
 
     pub fn now(&self) -> Timestamp {

@@ -150,5 +150,5 @@ pub fn chain_hash(previous: &Digest, seq: u64, encoded: &[u8]) -> Digest {
     bytes.extend_from_slice(&previous.0);
     bytes.extend_from_slice(&seq.to_be_bytes());
     bytes.extend_from_slice(encoded);
-    Digest::of(&bytes)
+    Digest::sha256(&bytes)
 }

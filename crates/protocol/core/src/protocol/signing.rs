@@ -99,14 +99,14 @@ impl VerifyingKey {
 
     /// Verifies a signature over `payload` in `domain`, under the strict rules of RFC 8032.
     pub fn verify(&self, domain: Domain, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
-        verify_tagged(self, domain.tag(), payload, signature)
+        self.verify_with_tag(domain.tag(), payload, signature)
     }
-}
 
-/// Verifies a signature that [`sign_tagged`] made with this `tag`, under the same rules as [`VerifyingKey::verify`].
-pub fn verify_tagged(key: &VerifyingKey, tag: &str, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
-    let signature = ed25519_dalek::Signature::from_bytes(signature);
-    key.0.verify_strict(&signed_bytes(tag, payload), &signature).map_err(|_| BadSignature(key.public()))
+    /// Verifies a signature that [`SigningKey::sign_with_tag`] made with this `tag`, under the same rules.
+    pub fn verify_with_tag(&self, tag: &str, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
+        let signature = ed25519_dalek::Signature::from_bytes(signature);
+        self.0.verify_strict(&signed_bytes(tag, payload), &signature).map_err(|_| BadSignature(self.public()))
+    }
 }
 
 /// A private key. Zeroed on drop, and never printed.
@@ -124,19 +124,18 @@ impl SigningKey {
 
     /// Signs `payload` in `domain`. Deterministic.
     pub fn sign(&self, domain: Domain, payload: &[u8]) -> [u8; 64] {
-        sign_tagged(self, domain.tag(), payload)
+        self.sign_with_tag(domain.tag(), payload)
+    }
+
+    /// Signs a `payload` that never travels in an envelope, such as a ballot, and so has a `tag` but no [`Domain`].
+    pub fn sign_with_tag(&self, tag: &str, payload: &[u8]) -> [u8; 64] {
+        self.0.sign(&signed_bytes(tag, payload)).to_bytes()
     }
 
     /// The secret seed, for writing key files.
     pub fn seed(&self) -> zeroize::Zeroizing<[u8; 32]> {
         zeroize::Zeroizing::new(self.0.to_bytes())
     }
-}
-
-/// Like [`SigningKey::sign`], but takes the domain-separation tag as a string. New statement types use this, because
-/// adding a variant to the public enum [`Domain`] would break the released API.
-pub fn sign_tagged(key: &SigningKey, tag: &str, payload: &[u8]) -> [u8; 64] {
-    key.0.sign(&signed_bytes(tag, payload)).to_bytes()
 }
 
 impl std::fmt::Debug for SigningKey {

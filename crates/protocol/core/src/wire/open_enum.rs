@@ -162,3 +162,34 @@ pub(super) mod runtime {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::OpenEnum::{self, Known, Other};
+    use crate::protocol::statement::StateName;
+    use crate::wire::v1::SubjectView;
+    use prost::Message as _;
+
+    /// The field `state` of a `SubjectView`, as a client in another language declares it.
+    #[derive(prost::Message)]
+    struct PlainState {
+        #[prost(string, tag = "4")]
+        state: String,
+    }
+
+    #[test]
+    fn known_unknown_and_unset_names_have_the_bytes_and_json_of_strings() {
+        let cases = [("held", Known(StateName::Held)), ("later", Other("later".into())), ("", OpenEnum::default())];
+        for (text, state) in cases {
+            let bytes = PlainState { state: text.into() }.encode_to_vec();
+            let read = SubjectView::decode(bytes.as_slice()).unwrap();
+            assert_eq!(read.state, state);
+            assert_eq!(read.encode_to_vec(), bytes);
+            assert_eq!(read.encoded_len(), bytes.len());
+
+            let json = serde_json::json!(read);
+            assert_eq!(json["state"], text);
+            assert_eq!(serde_json::from_value::<SubjectView>(json).unwrap(), read);
+        }
+    }
+}

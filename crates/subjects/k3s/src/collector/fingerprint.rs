@@ -124,8 +124,8 @@ fn read_hash_key(password: &Path) -> Option<Vec<u8>> {
 /// Hashes several byte strings into one hexadecimal digest. Each is hashed by itself first, so that their boundaries
 /// count.
 fn hash_parts(parts: &[&[u8]]) -> String {
-    let hashed: String = parts.iter().map(|part| Digest::of(part).to_string()).collect();
-    Digest::of(format!("zeta-bft/v1/fingerprint{hashed}").as_bytes()).to_string()
+    let hashed: String = parts.iter().map(|part| Digest::sha256(part).to_string()).collect();
+    Digest::sha256(format!("zeta-bft/v1/fingerprint{hashed}").as_bytes()).to_string()
 }
 
 /// Hashes a file's metadata and, if there is a `key`, its content. Returns `None` if the file does not exist.

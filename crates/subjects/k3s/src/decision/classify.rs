@@ -361,7 +361,7 @@ impl SampleClassifier {
             return unusable_sample_finding(unit_reading, Withheld::OtherRun);
         }
 
-        let unit_word = UnitWord::of(unit.state, unit_reading);
+        let unit_word = UnitWord::from_state(unit.state, unit_reading);
         let last_error = sample.run_log().and_then(|log| log.last_error.as_deref());
         let (crash_count, _) = history.recent_crashes(sample, unit_word.has_exited());
         let facts = RuleFacts {

@@ -53,7 +53,7 @@ pub(super) fn trial_restart_reading(finding: &Finding, sample: &Sample, unit: &U
 /// Hashes the fault's name or, if it has none, the whole sample and the unit's state.
 fn fault_digest(fault_name: Option<&str>, sample: &Sample, unit: &UnitState) -> Digest {
     let evidence = fault_name.map_or_else(|| format!("{sample:?} {unit:?}"), |name| format!("fault {name}"));
-    Digest::of(evidence.as_bytes())
+    Digest::sha256(evidence.as_bytes())
 }
 
 /// The finding's class, except that a damaged datastore becomes CRASH once k3s has exited, so that it is backed up.

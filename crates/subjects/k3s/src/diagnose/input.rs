@@ -3,7 +3,6 @@
 
 use super::changes::LogChanges;
 use super::lifecycle::UnitLifecycle;
-use super::pasted;
 use super::warm_up::WarmUpStats;
 use crate::advice::changes::ChangeSummary;
 use crate::collector::report::containerd::{ContainerdFailure, ContainerdLogScanner};
@@ -12,6 +11,7 @@ use crate::log::journal::JournalctlEntry;
 use crate::log::record::{LogRecord, Severity};
 use crate::log::{ErrorTally, RunLog};
 use crate::settings::schedule::SECONDS_PER_DAY;
+use encoding_rs::UTF_8;
 use regex::Regex;
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
@@ -66,14 +66,6 @@ pub enum StartBlocker {
     Command(String),
     /// systemd refused the unit with this line.
     Refusal(String),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum InputError {
-    #[error("cannot read the log: {0}")]
-    Read(#[from] io::Error),
-    #[error("the log is {0}, not UTF-8 text; convert it with `{1}`")]
-    Encoding(&'static str, &'static str),
 }
 
 /// The log summary and exit status of one invocation of k3s.
@@ -149,22 +141,15 @@ struct SavedLogParser {
     has_lost_link: bool,
 }
 
-/// Reads a saved log, oldest line first, and splits it into runs. Fails if it is UTF-16, gzip data or a journal file.
-pub fn read_saved_log(mut input: impl BufRead) -> Result<SavedLog, InputError> {
-    match input.fill_buf()? {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16")),
-        [1..=255, 0, 1..=255, 0, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16LE")),
-        [0x1f, 0x8b, ..] => return Err(InputError::Encoding("gzip data", "zcat")),
-        [b'L', b'P', b'K', b'S', ..] => return Err(InputError::Encoding("a journal file", "journalctl -u k3s --file")),
-        _ => {}
-    }
-
+/// Reads a saved log, oldest line first, and splits it into runs.
+pub fn read_saved_log(mut input: impl BufRead) -> io::Result<SavedLog> {
     let mut parser = SavedLogParser::default();
     let mut bytes = Vec::new();
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut pending_line = String::new();
     while read_bounded_line(&mut input, &mut bytes)?.is_some() {
-        for line in pasted::restore_line(&bytes).lines().filter(|line| !line.trim().is_empty()) {
+        let text = strip_controls(&UTF_8.decode_with_bom_removal(&bytes).0);
+        for line in text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
             if is_wrapped_onto(&pending_line, line) {
                 pending_line = format!("{} {}", pending_line.trim_end(), line.trim_start());
             } else {

@@ -19,6 +19,7 @@ pub use servers::{read_server_addresses, read_server_addresses_with};
 
 use super::config::K3sConfig;
 use super::{K3sSettings, NodeRole};
+use encoding_rs::UTF_8;
 use eviction::KubeletArguments;
 use flags::K3sFlags;
 use serde::{Deserialize, Serialize};
@@ -128,7 +129,7 @@ impl FileSystemRoot<'_> {
     /// Reads a file as text, without its byte order mark; `None` if it does not exist.
     fn read_text(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
         let bytes = self.read_bytes(path)?;
-        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
+        Ok(bytes.map(|bytes| UTF_8.decode(&bytes).0.into_owned()))
     }
 
     /// The text of a YAML file. It is empty if the file does not exist.

@@ -105,7 +105,7 @@ pub fn parse_config(
         node: node_name.as_ref().map(|key| key.value.clone()),
         kubelet: keys.get(|keys| keys.kubelet).is_none_or(|key| *key.value),
         kube_proxy: keys.get(|keys| keys.kube_proxy).is_none_or(|key| *key.value),
-        turn: node.map_or_else(RestartTurn::default, |node| RestartTurn::of(node, role)),
+        turn: node.map_or_else(RestartTurn::default, |node| RestartTurn::for_node(node, role)),
         credential: match keys.get(|keys| keys.credential) {
             Some(key) => parse_credential(key)?,
             None => ApiCredential::Nobody,

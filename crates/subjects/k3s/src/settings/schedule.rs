@@ -23,8 +23,8 @@ impl RestartTurn {
     pub(crate) const FIRST: Self = Self { name_hash: 0, is_after_servers: false };
 
     /// The turn of the node with this name and role.
-    pub fn of(node: &str, role: NodeRole) -> Self {
-        let [a, b, c, d, ..] = Digest::of(node.as_bytes()).0;
+    pub fn for_node(node: &str, role: NodeRole) -> Self {
+        let [a, b, c, d, ..] = Digest::sha256(node.as_bytes()).0;
         Self { name_hash: u32::from_be_bytes([a, b, c, d]), is_after_servers: role == NodeRole::Agent }
     }
 

@@ -7,6 +7,7 @@
 
 use crate::error::{AtPath as _, RollbackError};
 use crate::tree::FileTree;
+use encoding_rs::UTF_8;
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};
@@ -88,11 +89,11 @@ pub(super) fn read_package_json(package: &Path) -> Result<Option<serde_json::Val
     if !path.exists() {
         return Ok(None);
     }
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     zeta_bft_host::files::open_no_follow(&path)
-        .and_then(|file| file.take(PACKAGE_JSON_MAX).read_to_string(&mut text))
+        .and_then(|file| file.take(PACKAGE_JSON_MAX).read_to_end(&mut bytes))
         .at(&path)?;
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).at(&path)
+    serde_json::from_str(&UTF_8.decode_with_bom_removal(&bytes).0).at(&path)
 }
 
 fn read_dependency_names(package: &Path) -> Result<Vec<String>, RollbackError> {

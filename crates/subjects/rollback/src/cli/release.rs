@@ -42,7 +42,7 @@ impl CliRelease {
 /// Computes [`CliRelease::id`]. `parts` lists each top-level path of the installation with its fingerprint or checksum.
 pub(super) fn release_id(parts: &[(PathBuf, String)]) -> String {
     let bytes = parts.iter().flat_map(|(root, checksum)| [root.as_os_str().as_encoded_bytes(), checksum.as_bytes()]);
-    Digest::of(&bytes.collect::<Vec<_>>().join(&0)).to_string()
+    Digest::sha256(&bytes.collect::<Vec<_>>().join(&0)).to_string()
 }
 
 /// The version in the `package.json` of `root`, or else in the name of the executable.

@@ -24,5 +24,5 @@ pub(super) fn read_settings(path: &Path) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn checksum(content: &[u8]) -> String {
-    Digest::of(content).to_string()
+    Digest::sha256(content).to_string()
 }

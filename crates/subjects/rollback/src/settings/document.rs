@@ -1,5 +1,6 @@
 //! Parses and prints JSON and TOML settings as one kind of tree.
 
+use encoding_rs::UTF_8;
 use serde_json::{Map, Value};
 use std::path::Path;
 
@@ -30,9 +31,8 @@ impl SettingsFormat {
     }
 
     pub fn parse(self, bytes: &[u8]) -> Option<SettingsTable> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         match self {
-            Self::Json => serde_json::from_str(&to_strict_json(&String::from_utf8_lossy(bytes))).ok(),
+            Self::Json => serde_json::from_str(&to_strict_json(&UTF_8.decode_with_bom_removal(bytes).0)).ok(),
             Self::Toml => toml::from_slice(bytes).ok(),
             Self::Other => None,
         }

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::{preset, script_interpreter};
-use zeta_bft_host::files;
 
 /// Programs whose first argument is a script. Listed without version suffix.
 const INTERPRETERS: &[&str] = &["bash", "dash", "perl", "python", "ruby", "sh", "zsh"];
@@ -138,7 +137,7 @@ pub(super) fn remove_broken(
 /// Whether the hook's command has a shell syntax error. A command with `args` is not run by a shell.
 fn has_invalid_command(hook: &Value) -> bool {
     // The CLIs use either shell, and bash accepts more.
-    let shell = if files::is_installed("bash") { "bash" } else { "sh" };
+    let shell = if which::which("bash").is_ok() { "bash" } else { "sh" };
     let Some(command) = hook["command"].as_str() else { return false };
     hook["args"].is_null() && syntax::is_rejected_by(shell, command.as_bytes())
 }

@@ -42,7 +42,7 @@ impl RuleFiles {
         }
         let mut all = [&managed[..], &own].concat();
 
-        let runs_cli_directly = Harness::of_command(&persona.command).is_some();
+        let runs_cli_directly = Harness::from_command(&persona.command).is_some();
         let directories = HookDirectories { home, working_dir: runs_cli_directly.then_some(working_dir) };
         let tables = all.iter().filter_map(|path| SettingsFormat::from_path(path).parse(&read_settings(path)?));
         let guards: Vec<_> =

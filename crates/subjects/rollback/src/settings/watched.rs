@@ -97,7 +97,7 @@ impl PersonaFiles {
             .flatten();
         let others = shell_files.chain(cli_files).collect();
 
-        let runs_cli_directly = Harness::of_command(std::slice::from_ref(&footprint.program)).is_some();
+        let runs_cli_directly = Harness::from_command(std::slice::from_ref(&footprint.program)).is_some();
         let working = runs_cli_directly.then(|| working_dir.to_owned());
         let working_dir = working_dir.to_owned();
         Some(Self {

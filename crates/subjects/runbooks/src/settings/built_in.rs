@@ -184,7 +184,7 @@ fn for_workload(
     // Shorten a long name, and keep it unique with a hash.
     if runbook_name.len() > MAX_NAME {
         runbook_name =
-            format!("{}-{}", &runbook_name[..MAX_NAME - 9], &Digest::of(workload.as_bytes()).to_string()[..8]);
+            format!("{}-{}", &runbook_name[..MAX_NAME - 9], &Digest::sha256(workload.as_bytes()).to_string()[..8]);
     }
 
     settings.runbook.name = runbook_name;

@@ -13,8 +13,8 @@ use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 // A start can fail because of another fault. The timeline shows that.
 const START: &str = "systemctl reset-failed $UNIT; systemctl start $UNIT || true";

@@ -4,7 +4,7 @@ use super::{PAGE_ONLY, TUNNEL, add_runbooks};
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, WATCH};
 use testkit::system::stage::Stage;
-use zeta_bft::protocol::statement::{Outcome, ReceiptKind};
+use zeta_bft_core::protocol::statement::{ActionOutcome, ReceiptKind};
 
 const UNIT: &str = "tunnel.service";
 const RESTART_DBUS: [&str; 3] = ["systemctl", "restart", "dbus.service"];
@@ -45,7 +45,7 @@ fn crash_and_await_step(node: &Node) {
 }
 
 /// Lets the blocked command end, and returns the outcome that the warden records for it.
-fn finish(node: &Node) -> Option<Outcome> {
+fn finish(node: &Node) -> Option<ActionOutcome> {
     let started = node.receipts_of("tunnel").into_iter().rfind(|receipt| receipt.kind == ReceiptKind::Intent);
     let started = started.expect("a command has started").seq;
     node.ask(&["rm", "/opt/wait"]);
@@ -72,12 +72,14 @@ pub(super) fn a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step(
 ) -> Result<(), Unavailable> {
     let node = during_a_runbook(stage)?;
     node.ask(&RESTART_DBUS);
-    assert_eq!(finish(&node), Some(Outcome::Ok));
+    assert_eq!(finish(&node), Some(ActionOutcome::Ok));
     assert_kept(&node);
 
     // The executor also learns the result of an undo, and of a command that fails.
     node.ask(&["touch", "/opt/lock.fail"]);
-    for (order, made, outcome) in [("undo", "/opt/lock", Outcome::Ok), ("run", "/opt/lock.old", Outcome::Failed)] {
+    for (order, made, outcome) in
+        [("undo", "/opt/lock", ActionOutcome::Ok), ("run", "/opt/lock.old", ActionOutcome::Failed)]
+    {
         node.ask(&["touch", "/opt/wait"]);
         std::thread::scope(|threads| {
             threads.spawn(|| node.exec(&["zeta-bft", "runbooks", order, "clear-lock", "--reason", "test"]));
@@ -96,7 +98,7 @@ pub(super) fn a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step(
     let node = during_a_runbook(stage)?;
     node.off()?;
     node.boot()?;
-    assert_eq!(finish(&node), Some(Outcome::Unconfirmed));
+    assert_eq!(finish(&node), Some(ActionOutcome::Unconfirmed));
     assert_kept(&node);
     Ok(())
 }
@@ -108,7 +110,7 @@ pub(super) fn a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_
     node.ask(&["systemctl", "restart", "zeta-bft-hand.service"]);
     // Longer than a unit may stay down after a step.
     node.holds_for(WATCH * 2, "no undo starts while the step runs", || node.intents("tunnel") == 1);
-    assert_eq!(finish(&node), Some(Outcome::Unconfirmed));
+    assert_eq!(finish(&node), Some(ActionOutcome::Unconfirmed));
     assert_kept(&node);
     Ok(())
 }
@@ -120,7 +122,7 @@ pub(super) fn a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step(
     let node = Node::healthy_with(stage, &config(&ladder))?;
     crash_and_await_step(&node);
     node.ask(&RESTART_DBUS);
-    assert_eq!(finish(&node), Some(Outcome::Ok));
+    assert_eq!(finish(&node), Some(ActionOutcome::Ok));
     assert!(node.unit(UNIT).runs());
     Ok(())
 }
@@ -138,7 +140,7 @@ pub(super) fn a_run_that_began_after_the_step_is_not_restarted_by_a_late_executo
     let started = node.unit(UNIT);
     node.signal("zeta-bft-hand.service", "CONT");
 
-    let has_ended = || node.receipts_of("tunnel").iter().any(|receipt| receipt.outcome == Some(Outcome::Ok));
+    let has_ended = || node.receipts_of("tunnel").iter().any(|receipt| receipt.outcome == Some(ActionOutcome::Ok));
     node.await_until("the step's receipt", has_ended);
     assert_eq!(node.unit(UNIT).run(), started.run());
     Ok(())

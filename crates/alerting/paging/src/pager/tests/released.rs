@@ -1,4 +1,4 @@
-//! Reads the pager's files as releases 0.4.0 to 0.8.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the pager's files as releases 0.4.0 to 0.9.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use super::incidents::now;
 use crate::error_digests;
@@ -17,7 +17,7 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 /// Reads the file from the first release that has a recording of this name.
 pub(in crate::pager) fn recorded(name: &str) -> String {
     let read = |version| fs::read_to_string(format!("{FIXTURES}/released/{version}/files/{name}.json"));
-    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
 }
 
 #[test]
@@ -63,6 +63,7 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
         "pages-news",
         "pages-tally",
         "pages-undelivered",
+        "pages-acknowledged",
     ] {
         let released = recorded(name);
         let spool = Spool::parse(released.as_bytes()).unwrap();

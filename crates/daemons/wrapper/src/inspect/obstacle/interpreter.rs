@@ -32,7 +32,7 @@ async fn needed_runtimes(job: &TickJob, runner: &CommandRunner<'_>, program: &Pr
     names.extend(program.interpreter().map(str::to_owned));
 
     for name in names.clone() {
-        if Harness::of_command(std::slice::from_ref(&name)).is_some()
+        if Harness::from_command(std::slice::from_ref(&name)).is_some()
             && let Some(cli) = ProgramFile::find(&name, runner.working_dir).await
         {
             names.extend(cli.interpreter().map(str::to_owned));

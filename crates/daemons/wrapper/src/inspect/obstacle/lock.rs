@@ -7,7 +7,7 @@ use crate::run::FinishedTick;
 use std::env;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::preset;
+use zeta_bft_harness::Harness;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
@@ -51,7 +51,7 @@ pub(super) async fn find_stale(
 fn suspected_locks(settings: &PersonaSettings, finished: &FinishedTick) -> Vec<PathBuf> {
     let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
     if is_about_login
-        && let Some(adapter) = settings.likely_cli().map(preset::adapter)
+        && let Some(adapter) = settings.likely_cli().map(Harness::adapter)
         && let Some(lock) = adapter.login.refresh_lock
     {
         return vec![adapter.files.user_dir.path(&cli_home(), path_variable).join(lock)];

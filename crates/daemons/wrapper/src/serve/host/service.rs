@@ -12,7 +12,7 @@ use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::{PeerProcess, older_peers, server};
+use zeta_bft_net::grpc::{PeerProcess, server};
 use zeta_bft_net::v1::{
     CollectRequest, CollectResponse, LatestRequest, LatestResponse, OutputLine, RunRequest, host_service_server,
 };
@@ -85,7 +85,7 @@ impl host_service_server::HostService for HostService {
     async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
         let caller = server::calling_process(&request)?;
         self.require_guard_post(caller).await?;
-        let request = older_peers::read_first_message(request).await?.unwrap_or_default();
+        let request = request.into_inner().message().await?.unwrap_or_default();
         let (output, lines) = OutputRelay::with_stream();
         self.accept_tick(request, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(
@@ -112,7 +112,7 @@ impl host_service_server::HostService for HostService {
         let found = found.map_err(|error| Status::internal(error.to_string()))?;
 
         let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();
-        Ok(older_peers::response_with_headers(CollectResponse {
+        Ok(Response::new(CollectResponse {
             known: true,
             running: false,
             result: latest.and_then(|latest| latest.result),

@@ -43,7 +43,7 @@ pub(super) struct QuestionAttempt {
 impl ModelClient {
     /// A model that this process's user asks without a committee. `command` is a vendor's CLI or a custom command.
     pub fn from_command(command: Vec<String>) -> Self {
-        let cli = Harness::of_command(&command);
+        let cli = Harness::from_command(&command);
         let name =
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();

@@ -7,13 +7,13 @@ use crate::process::whole_output;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zeta_bft_harness::{Harness, preset, question};
+use zeta_bft_harness::{Harness, question};
 
 /// Returns `launch` with the program and the search path that its ticks use, or why the CLI must not be asked. `limit`
 /// applies to each of the two commands that this may run.
 pub(super) async fn check(mut launch: LaunchSpec, limit: Duration) -> Result<LaunchSpec, String> {
     let Some(cli) = launch.cli else { return Ok(launch) };
-    let adapter = preset::adapter(cli);
+    let adapter = cli.adapter();
     if isolation::has_hooks(adapter) {
         return Err(format!("not asked: {} would pass the question to the hooks in its settings", cli.name()));
     }

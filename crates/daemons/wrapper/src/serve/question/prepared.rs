@@ -69,7 +69,7 @@ impl PreparedQuestion {
 
         if let Some(cli) = launch.cli {
             prepared.use_cli(cli, launch, question, directory)?;
-            let adapter = preset::adapter(cli);
+            let adapter = cli.adapter();
             match &adapter.question.isolation {
                 QuestionIsolation::Flags => {}
                 QuestionIsolation::EmptyHome(home) => prepared.use_empty_home(adapter, home, launch, question)?,
@@ -98,7 +98,7 @@ impl PreparedQuestion {
         question: &CliQuestion,
         directory: PathBuf,
     ) -> io::Result<()> {
-        let adapter = preset::adapter(cli);
+        let adapter = cli.adapter();
         let user_dir = adapter.files.user_dir.path(&cli_home(), path_variable);
         let read_config = |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
         let command = question::build_command(cli, &self.argv, question, &directory, read_config);

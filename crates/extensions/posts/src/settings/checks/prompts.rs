@@ -54,7 +54,7 @@ fn has_fixed_prompt(inputs: &PostsInputs<'_>, member: &str, command: &[String]) 
     let written = inputs.last_value(|file| file.personas.get(member)?.command.as_ref());
     let is_adopted = written.is_some_and(|at| at.location.source.name.ends_with(&format!("90-adopt-{member}.toml")));
     let mut words = command.iter().flat_map(|argument| argument.split_whitespace());
-    let calls_cli = words.any(|word| Harness::of_command(&[word.to_owned()]).is_some());
+    let calls_cli = words.any(|word| Harness::from_command(&[word.to_owned()]).is_some());
     let reads_environment = command.iter().any(|argument| argument.contains("ZETA_BFT_"));
-    Harness::of_command(command).is_some() || ((is_adopted || calls_cli) && !reads_environment)
+    Harness::from_command(command).is_some() || ((is_adopted || calls_cli) && !reads_environment)
 }

@@ -33,7 +33,7 @@ pub struct TlsPaths {
 
 impl TlsPaths {
     /// The paths of the TLS files that a persona's agent uses.
-    pub fn of_agent(paths: &Paths, persona: &PersonaId) -> Self {
+    pub fn for_agent(paths: &Paths, persona: &PersonaId) -> Self {
         Self {
             ca: paths.tls_ca(),
             certificate: paths.tls_certificate(persona.as_str()),
@@ -43,7 +43,7 @@ impl TlsPaths {
     }
 
     /// The files in a directory made by `zeta-bft certify --inspector`.
-    pub fn of_inspector(directory: &Path) -> Self {
+    pub fn for_inspector(directory: &Path) -> Self {
         let file = |name| directory.join(name);
         Self { ca: file("ca.crt"), certificate: file("inspector.crt"), roster: file("roster"), inspectors: None }
     }

@@ -100,9 +100,9 @@ impl Observation {
     ) -> Self {
         let patience = timing.hang.patience;
         let detector = match &policy.kind {
-            SubjectKind::Wrapper(_) => Some(HangDetector::of_pings(timing.ping, patience)),
+            SubjectKind::Wrapper(_) => Some(HangDetector::for_pings(timing.ping, patience)),
             SubjectKind::Agent(persona) if persona != own_persona => {
-                Some(HangDetector::of_heartbeats(timing.heartbeat, patience))
+                Some(HangDetector::for_heartbeats(timing.heartbeat, patience))
             }
             SubjectKind::Agent(_) | SubjectKind::K3s | SubjectKind::Unit => None,
         };
@@ -316,7 +316,7 @@ impl Observation {
         let service_digest = self.k3s_sample.as_ref().and_then(LatestSample::reading_digest);
         let probe_digest = self.probe.as_ref().and_then(LatestProbe::reading_digest);
         let sample_digest = service_digest.or(probe_digest);
-        self.facts_digest = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit_state).as_bytes());
+        self.facts_digest = Digest::sha256(format!("{:?} {ticks:?} {sample_digest:?}", self.unit_state).as_bytes());
     }
 
     /// Recomputes this agent's verdict on the subject, stored in `attestation`. Returns whether it changed, ignoring

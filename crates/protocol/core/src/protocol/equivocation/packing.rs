@@ -135,7 +135,7 @@ mod tests {
     use crate::protocol::types::Digest;
 
     fn noise(seed: usize, length: usize) -> Vec<u8> {
-        (0..).flat_map(|block| Digest::of(format!("{seed} {block}").as_bytes()).0).take(length).collect()
+        (0..).flat_map(|block| Digest::sha256(format!("{seed} {block}").as_bytes()).0).take(length).collect()
     }
 
     #[test]

@@ -17,7 +17,7 @@ fn answered(detector: &mut HangDetector, from: u64, count: u64, round_trip: u64)
 }
 
 fn pinged() -> HangDetector {
-    let mut detector = HangDetector::of_pings(PING, PATIENCE);
+    let mut detector = HangDetector::for_pings(PING, PATIENCE);
     detector.restart(at(0), at(0));
     detector
 }
@@ -99,7 +99,7 @@ fn an_overloaded_agent_uses_longer_timeouts_until_its_timers_fire_on_time_again(
 #[test]
 fn a_new_process_has_a_grace_period_until_it_has_answered_enough_pings() {
     let health = SelfHealth::default();
-    let mut detector = HangDetector::of_pings(PING, PATIENCE);
+    let mut detector = HangDetector::for_pings(PING, PATIENCE);
     detector.restart(at(0), at(30_000));
     detector.asked(at(0));
     detector.asked(at(250));
@@ -114,7 +114,7 @@ fn a_new_process_has_a_grace_period_until_it_has_answered_enough_pings() {
 #[test]
 fn the_heartbeat_deadline_counts_from_the_last_heartbeat() {
     let health = SelfHealth::default();
-    let mut detector = HangDetector::of_heartbeats(PING, PATIENCE);
+    let mut detector = HangDetector::for_heartbeats(PING, PATIENCE);
     detector.restart(at(0), at(0));
     for n in 0..20 {
         detector.heard(at(n * 250), None);

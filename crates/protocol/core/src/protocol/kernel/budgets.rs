@@ -31,7 +31,6 @@ use crate::protocol::runbook::entry::PreventiveRuns;
 use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
 use crate::protocol::statement::{ActionKind, ReceiptKind};
 use crate::protocol::types::{Rung, SubjectName};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -149,9 +148,9 @@ pub(super) fn recover_ledger(
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Restores how many of each subject's repairs today were retries.
     ///
-    /// If `stored` lacks that number, it is counted from the recovered receipts. A repair that is older than those
+    /// If the journal lacks that number, it is counted from the recovered receipts. A repair that is older than those
     /// counts as a ladder step, which has the stricter limit.
-    pub(super) fn recover_retries(&mut self, recovered: &RecoveredJournal, stored: &BTreeMap<SubjectName, u32>) {
+    pub(super) fn recover_retries(&mut self, recovered: &RecoveredJournal) {
         let total_uptime = self.total_uptime();
         let envelopes = recovered.receipts.iter().rev();
         let newest_first: Vec<_> = envelopes.filter_map(|envelope| self.open_own_receipt(envelope)).collect();
@@ -165,7 +164,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             let subject_repairs = repairs.clone().filter(|intent| intent.subject == subject.name);
             let today = subject_repairs.take(subject.ledger.spent_today(total_uptime) as usize);
             let recount = || today.map(|intent| u32::from(intent.detail == StepKind::Retry.receipt_detail())).sum();
-            subject.ledger.retries_today = stored.get(&subject.name).copied().unwrap_or_else(recount);
+            subject.ledger.retries_today = recovered.retries_today.get(&subject.name).copied().unwrap_or_else(recount);
         }
     }
 

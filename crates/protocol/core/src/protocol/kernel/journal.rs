@@ -11,6 +11,7 @@ use crate::protocol::statement::{
     ActionKind, Codec, Envelope, EquivocationProof, JournalHead, Receipt, ReceiptKind, Verified,
 };
 use crate::protocol::types::{BootId, Digest, Incarnation, PersonaId, SubjectName, Timestamp, WardenInstance};
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub struct RecoveredJournal {
     pub boot: Option<BootId>,
     /// The last recorded repair budget and ladder position of each subject, and the node's own budget.
     pub ledgers: Vec<LedgerEntry>,
+    /// The day's retries of each subject whose newest ledger record counts them.
+    pub retries_today: BTreeMap<SubjectName, u32>,
     /// Unfinished repairs: INTENT records with no OUTCOME or ABORT.
     pub open_intents: Vec<OpenIntent>,
     /// Holds that have not been released.

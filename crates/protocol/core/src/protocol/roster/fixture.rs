@@ -31,7 +31,7 @@ pub fn vendor(name: &str) -> VendorId {
 
 /// A deterministic key for any name, such as a persona, `warden` or `operator`.
 pub fn key(of: &str) -> SigningKey {
-    SigningKey::from_seed(&Digest::of(of.as_bytes()).0)
+    SigningKey::from_seed(&Digest::sha256(of.as_bytes()).0)
 }
 
 /// The session key of a persona.

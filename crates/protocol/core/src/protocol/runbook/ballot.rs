@@ -5,7 +5,7 @@ use super::{ChosenBy, Runbook, reported_fault_or_crash_loop, to_json};
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::rejection::check_fields;
 use crate::protocol::roster::{Member, Roster};
-use crate::protocol::signing::{SigningKey, sign_tagged, verify_tagged};
+use crate::protocol::signing::SigningKey;
 use crate::protocol::types::{Digest, EpisodeId, Incarnation, PersonaId, SubjectName, Timestamp};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,7 @@ impl RunbookBallot {
     /// Signs the ballot with the persona's key, not a session key, so that verifying it needs only the roster.
     pub fn sign(&self, persona: &PersonaId, key: &SigningKey) -> SignedBallot {
         let payload = to_json(self);
-        let signature = BASE64.encode(&sign_tagged(key, DST_BALLOT, payload.as_bytes()));
+        let signature = BASE64.encode(&key.sign_with_tag(DST_BALLOT, payload.as_bytes()));
         SignedBallot { persona: persona.to_string(), payload, signature }
     }
 
@@ -178,7 +178,7 @@ impl SignedBallot {
 
         let signature = BASE64.decode(self.signature.as_bytes()).ok()?.try_into().ok()?;
         let key = roster.verifying_key(member.key).ok()?;
-        verify_tagged(&key, DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
+        key.verify_with_tag(DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
 
         let ballot = serde_json::from_str(&self.payload).ok()?;
         Some((member, ballot))

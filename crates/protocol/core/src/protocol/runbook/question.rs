@@ -39,7 +39,7 @@ pub struct ModelQuestion {
 impl ModelQuestion {
     /// The SHA-256 of the question as compact JSON, in hex.
     pub fn digest(&self) -> String {
-        Digest::of(to_json(self).as_bytes()).to_string()
+        Digest::sha256(to_json(self).as_bytes()).to_string()
     }
 }
 

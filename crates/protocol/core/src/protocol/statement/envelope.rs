@@ -32,7 +32,7 @@ impl Envelope {
 
     /// The statement's identity: SHA-256 of its payload.
     pub fn digest(&self) -> Digest {
-        Digest::of(&self.payload)
+        Digest::sha256(&self.payload)
     }
 
     /// Verifies the signature with `key`, then parses the payload.

@@ -15,7 +15,6 @@ use crate::protocol::runbook::entry::RunbookOrder;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
 use crate::protocol::types::{BootId, Nonce, SubjectName};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Everything needed to start a warden.
@@ -37,9 +36,6 @@ pub struct WardenConfig<C: StatementCodec> {
 #[derive(Clone, Debug, Default)]
 pub struct WardenOptions {
     pub default_limits: DefaultLimits,
-    /// The day's retries of each subject whose newest ledger record counts them. The released [`RecoveredJournal`] has
-    /// no field for that.
-    pub stored_retries: BTreeMap<SubjectName, u32>,
     pub runbooks: Vec<Runbook>,
     /// Makes untrusted text safe to include in a receipt or a fact. Without it, such text is only escaped.
     pub quote_untrusted: Option<fn(&str) -> String>,

@@ -1,23 +1,22 @@
 //! Reads the host's own addresses and its routes from `/proc`. The agents' sandbox allows no netlink socket.
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use zeta_bft_host::files;
+use zeta_bft_net::route_table::{Neighbour, NeighbourFlags, Route, parse_neighbours, parse_routes};
 
 /// Maximum size of one of the kernel's tables, in bytes.
 const MAX_TABLE_BYTES: u64 = 1024 * 1024;
 /// The name prefixes of the links that come and go with k3s, its network plugin or another container engine.
 const CONTAINER_LINK_PREFIXES: [&str; 9] =
     ["cni", "flannel", "cilium", "cali", "vxlan.", "tunl", "kube-", "docker", "br-"];
-/// The address and mask of 10.42.0.0/15: k3s's default networks for pods and Services. Some of their addresses have no
-/// route.
-const CLUSTER_NETWORKS: (u32, u32) = (0x0a2a_0000, 0xfffe_0000);
+/// k3s's default networks for pods and Services. Some of their addresses have no route.
+const CLUSTER_NETWORKS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 42, 0, 0), 15);
 /// The flag of an IPv6 privacy address, which the kernel replaces daily.
 const IPV6_TEMPORARY_FLAG: u8 = 0x01;
-/// The flags of an ARP entry that is complete and permanent.
-const PERMANENT_ARP_FLAGS: &str = "0x6";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostNetwork {
@@ -25,31 +24,6 @@ pub(crate) struct HostNetwork {
     pub(crate) addresses: BTreeSet<IpAddr>,
     /// Such as `via 192.0.2.254 on eth0`.
     pub(crate) default_route: Option<String>,
-}
-
-/// A line of `/proc/net/route`.
-struct Route<'a> {
-    link: &'a str,
-    destination: u32,
-    gateway: u32,
-    metric: u32,
-    mask: u32,
-}
-
-impl<'a> Route<'a> {
-    fn parse(line: &'a str) -> Option<Self> {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        let [link, destination, gateway, _, _, _, metric, mask, ..] = fields[..] else { return None };
-        let address = |hex| u32::from_str_radix(hex, 16).ok().map(u32::from_be);
-
-        Some(Self {
-            link,
-            destination: address(destination)?,
-            gateway: address(gateway)?,
-            metric: metric.parse().ok()?,
-            mask: address(mask)?,
-        })
-    }
 }
 
 impl HostNetwork {
@@ -64,20 +38,20 @@ impl HostNetwork {
     /// Parses the `/proc/net` tables that the parameters are named after. Leaves out the addresses of loopback and of
     /// containers' networks, and prefers the IPv4 default route with the lowest metric to one of IPv6.
     fn parse(route: &str, fib_trie: &str, ipv6_route: &str, if_inet6: &str) -> Self {
-        let routes: Vec<_> = route.lines().filter_map(Route::parse).collect();
-        let container_routes = routes.iter().filter(|route| is_container_link(route.link) && route.mask != 0);
-        let excluded: Vec<_> =
-            container_routes.map(|route| (route.destination, route.mask)).chain([CLUSTER_NETWORKS]).collect();
+        let (defaults, routes): (Vec<_>, Vec<_>) = parse_routes(route).partition(|route| route.mask.is_unspecified());
+        let container_routes = routes.iter().filter(|route| is_container_link(&route.iface));
+        let container_networks =
+            container_routes.filter_map(|route| Ipv4Net::with_netmask(route.destination, route.mask).ok());
+        let excluded: Vec<_> = container_networks.chain([CLUSTER_NETWORKS]).collect();
         let is_host_address = |address: &Ipv4Addr| {
-            let is_excluded = excluded.iter().any(|(network, mask)| address.to_bits() & mask == *network);
+            let is_excluded = excluded.iter().any(|network| network.contains(address));
             !(is_excluded || address.is_loopback() || address.is_link_local())
         };
         let ipv4 = parse_local_ipv4_addresses(fib_trie).filter(is_host_address).map(IpAddr::from);
 
-        let default = routes.iter().filter(|route| route.mask == 0).min_by_key(|route| route.metric);
-        let default_route = default.map(|Route { link, gateway, .. }| match *gateway {
-            0 => format!("on {link}"),
-            gateway => format!("via {} on {link}", Ipv4Addr::from_bits(gateway)),
+        let default = defaults.iter().min_by_key(|route| route.metrics);
+        let default_route = default.map(|Route { iface, gateway, .. }| {
+            if gateway.is_unspecified() { format!("on {iface}") } else { format!("via {gateway} on {iface}") }
         });
 
         Self {
@@ -90,20 +64,19 @@ impl HostNetwork {
 /// The first permanent neighbour on `link` that is the destination of no route. `proc_net` is `/proc/self/net`.
 pub(crate) fn unrouted_neighbour(proc_net: &Path, link: &str) -> Option<Ipv4Addr> {
     let table = |name| files::read_text(&proc_net.join(name), MAX_TABLE_BYTES).ok();
-    let routed: BTreeSet<_> = table("route")?.lines().filter_map(Route::parse).map(|route| route.destination).collect();
+    let routed: BTreeSet<_> = parse_routes(&table("route")?).map(|route| route.destination).collect();
 
-    let neighbour = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [address, _, PERMANENT_ARP_FLAGS, _, _, device] if device == link => address.parse::<Ipv4Addr>().ok(),
-        _ => None,
-    };
-    table("arp")?.lines().filter_map(neighbour).filter(|address| !routed.contains(&address.to_bits())).min()
+    let is_permanent =
+        |entry: &Neighbour| entry.device == link && entry.flags == NeighbourFlags::COM | NeighbourFlags::PERM;
+    let arp = table("arp")?;
+    let permanent = parse_neighbours(&arp).filter(is_permanent).map(|entry| entry.ip_address);
+    permanent.filter(|address| !routed.contains(address)).min()
 }
 
 /// The networks that are routed through `link`. `None` if the table cannot be read.
 pub(crate) fn networks_routed_through(proc_net: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
     let table = files::read_text(&proc_net.join("route"), MAX_TABLE_BYTES).ok()?;
-    let routes = table.lines().filter_map(Route::parse).filter(|route| route.link == link);
-    Some(routes.map(|route| Ipv4Addr::from_bits(route.destination)).collect())
+    Some(parse_routes(&table).filter(|route| route.iface == link).map(|route| route.destination).collect())
 }
 
 fn is_container_link(link: &str) -> bool {

@@ -76,10 +76,8 @@ impl Fixture {
     /// Asserts that the report is rejected with `why` as the reason.
     #[track_caller]
     fn unseen(&self, lookout: &CollectedFile, now: Timestamp, why: &str) {
-        let read = lookout.read(now);
-        assert_eq!((&read.fatal, read.run, read.files.unseen.len()), (&None, None, 1), "{read:?}");
-        assert!(read.files.empty_files.is_empty() && read.files.mounts.is_empty());
-        assert!(read.files.unseen[0].contains(why), "{:?}", read.files.unseen);
+        let message = lookout.rejection_message(&lookout.believed(now).unwrap_err());
+        assert!(message.contains(why), "{message}");
     }
 }
 
@@ -205,6 +203,6 @@ proptest! {
         let end = whole.len().min(at + bytes.len());
         whole.splice(at..end, bytes);
         fs::write(fixture.path(), whole).unwrap();
-        let _ = fixture.lookout().read(fixture.at);
+        let _ = fixture.believed();
     }
 }

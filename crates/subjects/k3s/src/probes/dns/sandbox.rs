@@ -6,8 +6,8 @@ use crate::probes::tls::IdentityLoader;
 use crate::settings::discovery::K3sSetup;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::{ApiCredential, K3sSettings};
+use ipnet::IpNet;
 use serde_json::Value;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_host::files;
@@ -25,27 +25,21 @@ pub async fn ip_allow_list(setup: &K3sSetup) -> Option<String> {
     };
 
     // k3s writes a prefix length of 0 for an unused IP family.
-    let (network, prefix_length) = networks
-        .into_iter()
-        .find(|(network, prefix_length)| network.is_ipv4() == dns_address.is_ipv4() && *prefix_length > 0)?;
-    Some(format!("{network}/{prefix_length} {dns_address}"))
+    let is_in_use = |network: &IpNet| network.addr().is_ipv4() == dns_address.is_ipv4() && network.prefix_len() > 0;
+    Some(format!("{} {dns_address}", networks.into_iter().find(is_in_use)?))
 }
 
-/// Reads the pod networks from flannel's configuration, each as its first address and prefix length.
-fn read_flannel_networks(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
+/// Reads the pod networks from flannel's configuration.
+fn read_flannel_networks(data_dir: &Path) -> Option<Vec<IpNet>> {
     let text = files::read_regular(&data_dir.join(NET_CONF), files::SMALL_FILE).ok()?;
     let conf: Value = serde_json::from_slice(&text).ok()?;
 
-    let network = |key| {
-        let (first, length) = conf[key].as_str()?.split_once('/')?;
-        Some((first.parse().ok()?, length.parse().ok()?))
-    };
+    let network = |key| conf[key].as_str()?.parse().ok();
     Some(["Network", "IPv6Network"].into_iter().filter_map(network).collect())
 }
 
-/// Asks a server for its `cluster-cidr`, as k3s does when it starts. Returns each pod network as its first address and
-/// prefix length.
-async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<(IpAddr, u32)>> {
+/// Asks a server for its `cluster-cidr`, as k3s does when it starts.
+async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<IpNet>> {
     let file = |name: &str| setup.data_dir.join("agent").join(name);
     let credential =
         ApiCredential::Certificate { certificate: file("client-kubelet.crt"), key: file("client-kubelet.key") };
@@ -58,7 +52,8 @@ async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<(IpAddr, u32)>>
 
     let network = |range: &Value| {
         let mask = data_encoding::BASE64.decode(range["Mask"].as_str()?.as_bytes()).ok()?;
-        Some((range["IP"].as_str()?.parse().ok()?, mask.into_iter().map(u8::count_ones).sum()))
+        let length: u32 = mask.into_iter().map(u8::count_ones).sum();
+        IpNet::new(range["IP"].as_str()?.parse().ok()?, length.try_into().ok()?).ok()
     };
     config["ClusterIPRanges"].as_array()?.iter().map(network).collect()
 }

@@ -24,6 +24,8 @@ closed_set!(
         KeyFiles = "key_files",
         /// The clock is synchronised.
         Clock = "clock",
+        /// containerd answers.
+        Containerd = "containerd",
     }
 );
 
@@ -49,6 +51,7 @@ impl Sample {
             // found.
             HealthCheck::KeyFiles => self.keys_seen.then_some(self.empty_files.is_empty()),
             HealthCheck::Clock => self.clock_synchronised,
+            HealthCheck::Containerd => self.runtime.as_ref()?.state.passes(),
         }
     }
 }

@@ -285,7 +285,9 @@ mod tests {
         // Simulate a node whose page cache is mostly active. The kubelet counts active cache as used, but the kernel
         // counts it as available.
         let meminfo = "MemTotal: 8000 kB\nMemAvailable: 4000 kB\nBuffers: 100 kB\nCached: 3900 kB\nSwapCached: 0 kB\n\
-                       Inactive(file): 500 kB\nAnonPages: 3000 kB\n";
+                       Inactive(file): 500 kB\nAnonPages: 3000 kB\nMemFree: 0 kB\nActive: 0 kB\nInactive: 0 kB\n\
+                       SwapTotal: 0 kB\nSwapFree: 0 kB\nDirty: 0 kB\nWriteback: 0 kB\nMapped: 0 kB\nSlab: 0 kB\n\
+                       Committed_AS: 0 kB\nVmallocTotal: 0 kB\nVmallocUsed: 0 kB\nVmallocChunk: 0 kB\n";
         let files = [
             ("proc/meminfo", meminfo),
             ("proc/spl/kstat/zfs/arcstats", "c_min    4    1024\nsize    4    11264\n"),

@@ -3,11 +3,12 @@
 //! Like k3s, this reads only the first document, and accepts repeated keys and unknown tags. An error holds only a line
 //! number, because the parser's message can quote a secret.
 
+use encoding_rs::UTF_8;
 use serde::de::{self, DeserializeSeed, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess as _, Visitor};
 use std::fmt;
 
 /// Stands for bytes that are not text. YAML forbids this character, so they make the file invalid, as they do for k3s.
-const UNDECODABLE: char = '\u{ffff}';
+const UNDECODABLE: &str = "\u{ffff}";
 /// The depth of `mirrors.NAME.endpoint` in `registries.yaml`.
 const ENDPOINT_DEPTH: usize = 3;
 
@@ -39,27 +40,8 @@ impl YamlValue {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark.
 pub(super) fn decode(bytes: &[u8]) -> String {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            let mut text = String::new();
-            for chunk in rest.utf8_chunks() {
-                text.push_str(chunk.valid());
-                if !chunk.invalid().is_empty() {
-                    text.push(UNDECODABLE);
-                }
-            }
-            text
-        }
-    }
-}
-
-fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, odd_byte) = bytes.as_chunks();
-    let characters = char::decode_utf16(pairs.iter().copied().map(to_code_unit));
-
-    characters.map(|character| character.unwrap_or(UNDECODABLE)).chain(odd_byte.iter().map(|_| UNDECODABLE)).collect()
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed { text.replace(char::REPLACEMENT_CHARACTER, UNDECODABLE) } else { text.into_owned() }
 }
 
 /// The entries of the mapping in `text`, in order. It is an error if the document is not a mapping, or if a mirror's

@@ -14,16 +14,7 @@ use std::sync::Arc;
 use toml::Spanned;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_settings::duration::ConfigDuration;
-use zeta_bft_settings::toml_source::{
-    MaybeSpanned, SourceError, SourceFile, SourceLocation, convert_toml_error, list_alternatives,
-};
-
-/// A TOML file that contains only rules.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RulesFile {
-    faults: Vec<FaultFragment>,
-}
+use zeta_bft_settings::toml_source::{MaybeSpanned, SourceError, SourceFile, SourceLocation, list_alternatives};
 
 /// One `[[faults]]` entry.
 #[derive(Debug, Deserialize)]
@@ -203,9 +194,17 @@ fn parse_bytes(text: &str) -> Option<u64> {
 
 /// Parses a file that contains only rules. Returns each rule together with the keys that only built-in rules may set.
 /// `name` identifies the file in errors.
+#[cfg(test)]
 pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltInKeys)>, SourceError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct RulesFile {
+        faults: Vec<FaultFragment>,
+    }
+
     let source = Arc::new(SourceFile { name: name.into(), text: text.into() });
-    let file: RulesFile = toml::from_str(text).map_err(|error| convert_toml_error(&source, &error))?;
+    let file: RulesFile =
+        toml::from_str(text).map_err(|error| zeta_bft_settings::toml_source::convert_toml_error(&source, &error))?;
 
     let mut taken_names = BTreeSet::new();
     let mut rules = Vec::<(Rule, BuiltInKeys)>::new();

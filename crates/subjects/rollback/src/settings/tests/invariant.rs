@@ -68,7 +68,6 @@ fn limits(cli: Harness) -> &'static [Limit] {
         ],
         Harness::Kiro => &[Denies("mcpServers/db/disabledTools"), Grants("mcpServers/db/autoApprove")],
         Harness::Agy => &[Denies("permissions/deny"), Denies("permissions/ask"), Grants("permissions/allow")],
-        _ => panic!("list the restrictions of {cli:?}"),
     }
 }
 

@@ -16,8 +16,8 @@ use judge::{Judge, SLACK, Violation};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 
 const SCRIPTS: &str = "tests/kit/src/system/outcomes/guest/shapes";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

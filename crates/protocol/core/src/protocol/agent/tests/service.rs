@@ -35,7 +35,7 @@ impl Alone {
             Some(FaultClass::Unknown | FaultClass::Operator) => UNKNOWN,
             Some(_) => DOWN,
         };
-        let digest = Digest::of(format!("{class:?} {reason} {}", self.now).as_bytes());
+        let digest = Digest::sha256(format!("{class:?} {reason} {}", self.now).as_bytes());
         let reading = ServiceReading { run: incarnation(run), verdict, class, reason, digest };
         self.step(AgentInput::ServiceRead { subject: subject("k3s"), reading, challenge });
     }

@@ -83,7 +83,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
     }
 
     let mut policy = Policy {
-        digest: Digest::of(b"policy"),
+        digest: Digest::sha256(b"policy"),
         mode: Mode::Act,
         subjects,
         node_per_day: Policy::NODE_PER_DAY,

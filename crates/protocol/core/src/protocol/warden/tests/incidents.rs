@@ -33,7 +33,7 @@ fn with_k3s() -> Bench {
 impl Bench {
     fn reports_fault(&mut self, voter: &str, name: &str, Seen(class, reason, cause): Seen) {
         let verdict = if class == FaultClass::Unknown { Verdict::Unknown } else { Verdict::Down };
-        let observation = Digest::of(cause.as_bytes());
+        let observation = Digest::sha256(cause.as_bytes());
         let attestation = Attestation { verdict, reason, observation, ..self.attestation(name, Some(class)) };
 
         let all = self.policy.subjects.keys().map(SubjectName::as_str);

@@ -520,7 +520,7 @@ fn a_stopped_or_quarantined_agent_raises_no_missing_vote_page() {
 #[test]
 fn an_agent_with_a_different_policy_cannot_vote_and_causes_a_page() {
     let mut bench = Bench::new();
-    Arc::make_mut(&mut bench.policy).digest = Digest::of(b"as it was before");
+    Arc::make_mut(&mut bench.policy).digest = Digest::sha256(b"as it was before");
     bench.pass(301 * S);
     assert_eq!(
         (bench.warden.view(bench.now).vendors_live, bench.facts("otto/agent").vote),

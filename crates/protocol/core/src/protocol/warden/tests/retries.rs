@@ -129,8 +129,12 @@ fn a_restarted_warden_takes_the_days_retries_from_the_ledger_without_any_receipt
     let tunnel = subject("tunnel");
     let default_limits =
         DefaultLimits { subjects_with_default_budget: [tunnel.clone()].into(), ..DefaultLimits::default() };
-    let options = WardenOptions { default_limits, stored_retries: bench.stored_retries.clone(), ..Default::default() };
-    let recovered = RecoveredJournal { ledgers: bench.ledgers(), ..RecoveredJournal::default() };
+    let options = WardenOptions { default_limits, ..Default::default() };
+    let recovered = RecoveredJournal {
+        ledgers: bench.ledgers(),
+        retries_today: bench.stored_retries.clone(),
+        ..RecoveredJournal::default()
+    };
     let warden = Bench::start_warden(with_tunnel(|_| {}), recovered, fixture::roster(), options, Bench::start).warden;
 
     let ledger = &warden.subject(&tunnel).ledger;

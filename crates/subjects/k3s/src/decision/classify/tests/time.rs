@@ -527,8 +527,8 @@ fn servers_whose_certificates_expire_together_are_not_restarted_together() {
     for window in [None, Some("02:00-05:00")] {
         let first = planned(RestartTurn::default(), window);
         assert!((29 * DAY..=30 * DAY).contains(&first), "the first turn is a month before expiry");
-        let mut times =
-            ["server-1", "server-2", "server-3"].map(|node| planned(RestartTurn::of(node, NodeRole::Server), window));
+        let mut times = ["server-1", "server-2", "server-3"]
+            .map(|node| planned(RestartTurn::for_node(node, NodeRole::Server), window));
         times.sort_unstable();
         assert!(times[0] >= 14 * DAY, "there is time left for another try: {times:?}");
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] >= 1800), "{window:?}: {times:?}");
@@ -538,7 +538,7 @@ fn servers_whose_certificates_expire_together_are_not_restarted_together() {
 #[test]
 fn workers_renew_their_certificates_after_the_servers() {
     for node in ["worker-1", "worker-2", "worker-3"] {
-        let before = planned(RestartTurn::of(node, NodeRole::Agent), None);
+        let before = planned(RestartTurn::for_node(node, NodeRole::Agent), None);
         assert!((7 * DAY..=15 * DAY).contains(&before), "{node}: {before}");
     }
 }

@@ -1,6 +1,7 @@
 //! Measures the node's memory and process ids from `/proc` and `/sys`. `root` is `/`, except in tests.
 
 use super::usage::{EvictionResource, ResourceUsage};
+use procfs_core::{FromRead as _, LoadAverage, Meminfo};
 use std::path::Path;
 
 fn read_text(path: impl AsRef<Path>) -> Option<String> {
@@ -13,15 +14,8 @@ fn read_number(path: impl AsRef<Path>) -> Option<u64> {
 
 /// The last number on the line whose first word is `name`.
 fn parse_field(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find(|line| line.split([' ', ':']).next() == Some(name))?;
+    let line = text.lines().find(|line| line.split(' ').next() == Some(name))?;
     line.rsplit(' ').find_map(|word| word.parse().ok())
-}
-
-/// The values of these fields of `/proc/meminfo`, in bytes.
-fn read_meminfo<const N: usize>(root: &Path, names: [&str; N]) -> Option<[u64; N]> {
-    let text = read_text(root.join("proc/meminfo"))?;
-    let values: Option<Vec<_>> = names.iter().map(|name| parse_field(&text, name)?.checked_mul(1024)).collect();
-    values?.try_into().ok()
 }
 
 fn usage_without_threshold(place: &str, resource: EvictionResource, used: u64, capacity: u64) -> ResourceUsage {
@@ -32,13 +26,13 @@ fn usage_without_threshold(place: &str, resource: EvictionResource, used: u64, c
 /// The memory that the kernel can still allocate. Adds ZFS's cache, which is freed on demand but not included in
 /// `MemAvailable`.
 pub(crate) fn measure_kernel_memory(root: &Path) -> Option<ResourceUsage> {
-    let [total, available] = read_meminfo(root, ["MemTotal", "MemAvailable"])?;
+    let memory = Meminfo::from_file(root.join("proc/meminfo")).ok()?;
     let zfs_cache = read_freeable_zfs_cache(root).unwrap_or(0);
     Some(usage_without_threshold(
         "the node's memory",
         EvictionResource::Memory,
-        total.saturating_sub(available + zfs_cache),
-        total,
+        memory.mem_total.saturating_sub(memory.mem_available? + zfs_cache),
+        memory.mem_total,
     ))
 }
 
@@ -51,10 +45,15 @@ fn read_freeable_zfs_cache(root: &Path) -> Option<u64> {
 /// Computes the kubelet's `memory.available`, which counts the root cgroup's anonymous and file pages as used, except
 /// inactive file pages. The counters are read from `/proc/meminfo`, because that works under both cgroup v1 and v2.
 pub(crate) fn measure_kubelet_memory(root: &Path) -> Option<ResourceUsage> {
-    let [total, inactive, pages @ ..] =
-        read_meminfo(root, ["MemTotal", "Inactive(file)", "AnonPages", "Cached", "Buffers", "SwapCached"])?;
-    let working_set = pages.iter().sum::<u64>().saturating_sub(inactive);
-    Some(usage_without_threshold("memory, as the kubelet counts it,", EvictionResource::Memory, working_set, total))
+    let memory = Meminfo::from_file(root.join("proc/meminfo")).ok()?;
+    let pages = memory.anon_pages? + memory.cached + memory.buffers + memory.swap_cached;
+    let working_set = pages.saturating_sub(memory.inactive_file?);
+    Some(usage_without_threshold(
+        "memory, as the kubelet counts it,",
+        EvictionResource::Memory,
+        working_set,
+        memory.mem_total,
+    ))
 }
 
 /// Measures the memory of the pods' cgroup, because the kubelet applies its memory threshold there too. The cgroup's
@@ -80,8 +79,7 @@ pub(crate) fn measure_pod_memory(root: &Path) -> Option<ResourceUsage> {
 /// Computes the kubelet's `pid.available`: the lower of `pid_max` and `threads-max`, minus the number of threads.
 pub(crate) fn measure_pids(root: &Path) -> Option<ResourceUsage> {
     let limits = ["pid_max", "threads-max"].map(|name| read_number(root.join("proc/sys/kernel").join(name)));
-    // Read the thread count from the fourth field of `/proc/loadavg`, which has the form `RUNNING/TOTAL`.
-    let threads = read_text(root.join("proc/loadavg"))?.split([' ', '/']).nth(4)?.parse().ok()?;
+    let threads = LoadAverage::from_file(root.join("proc/loadavg")).ok()?.max.into();
     Some(usage_without_threshold(
         "the process table",
         EvictionResource::Pids,

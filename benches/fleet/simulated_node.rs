@@ -1,4 +1,4 @@
-//! Keeps the public API `zeta_bft::SimulatedNode` of earlier releases working.
+//! Fleet processes without a node, of which many run in this one process.
 
 use std::error::Error;
 use std::path::Path;
@@ -7,7 +7,7 @@ use zeta_bft_fleet::daemon::simulated::SimulatedDaemon;
 use zeta_bft_fleet::{identity, paths::FleetPaths};
 use zeta_bft_host::paths::Paths;
 
-/// A simulated member of a fleet, for benchmarks.
+/// A simulated member of a fleet.
 pub struct SimulatedNode {
     node: SimulatedDaemon,
     /// This node's line in the list of enrolled nodes.
