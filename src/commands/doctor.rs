@@ -25,7 +25,7 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let sections = block_on(async {
         let (answers, problems) = query_warden(paths).await;
-        Ok(doctor::examine_with_problems(paths, &answers, &problems).await)
+        Ok(doctor::examine(paths, &answers, &problems).await)
     })?;
     let report = DoctorReport::from_sections(&sections);
     print(&if args.json { json_line(&report)? } else { format_for_terminal(&report.render(), Terminal::stdout()) })?;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_agent::metrics::AgentMetrics;
-use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_net::exposition::ExpositionFormat;
 use zeta_bft_net::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_warden::metrics::WardenMetrics;
@@ -214,7 +214,7 @@ fn warden_events_and_status_views_update_the_metrics() {
         from: StateName::Healthy,
         to: StateName::Suspect,
         episode: EpisodeId(1),
-        reason: StateReason::Down,
+        reason: StateReason::Accused,
     });
     let scrape = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     assert_eq!(scrape.value(r#"zeta_bft_repairs_total{subject="otto",action="restart",result="ok"}"#), 1.0);

@@ -31,7 +31,7 @@ pub struct Account {
 
 /// An entry of `/etc/group`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupEntry {
+pub(crate) struct GroupEntry {
     pub name: String,
     pub gid: u32,
     /// The users that have this as a supplementary group.
@@ -79,7 +79,7 @@ impl Accounts {
     }
 
     /// Adds the user with this uid, and its groups, from the name service. Does nothing if the uid is already known.
-    pub fn ask_for_uid(&mut self, uid: u32) {
+    pub(crate) fn ask_for_uid(&mut self, uid: u32) {
         if self.user_of(uid).is_none()
             && let Some(user) = uzers::get_user_by_uid(uid)
         {
@@ -114,12 +114,12 @@ impl Accounts {
     }
 
     /// The first user with this uid.
-    pub fn user_of(&self, uid: u32) -> Option<&Account> {
+    pub(crate) fn user_of(&self, uid: u32) -> Option<&Account> {
         self.users.iter().find(|user| user.uid == uid)
     }
 
     /// The name of the user with this uid, or `uid N` if there is none.
-    pub fn name_of(&self, uid: u32) -> String {
+    pub(crate) fn name_of(&self, uid: u32) -> String {
         self.user_of(uid).map_or_else(|| format!("uid {uid}"), |user| user.name.clone())
     }
 
@@ -129,7 +129,7 @@ impl Accounts {
     }
 
     /// The user's primary and supplementary groups.
-    pub fn groups_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a GroupEntry> {
+    pub(crate) fn groups_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a GroupEntry> {
         self.groups.iter().filter(|group| group.gid == account.gid || group.members.contains(&account.name))
     }
 
@@ -147,7 +147,7 @@ impl Accounts {
     }
 
     /// The users that have this primary or supplementary group.
-    pub fn members_of(&self, gid: u32) -> impl Iterator<Item = &Account> {
+    pub(crate) fn members_of(&self, gid: u32) -> impl Iterator<Item = &Account> {
         let named: Vec<_> = self.groups.iter().filter(|group| group.gid == gid).flat_map(|g| &g.members).collect();
         self.users.iter().filter(move |user| user.gid == gid || named.contains(&&user.name))
     }
@@ -213,7 +213,7 @@ pub struct DaemonUsers {
 impl DaemonUsers {
     /// Finds the Unix user that each daemon runs as. Configured users are also looked up through NSS and added to
     /// `accounts`. Without a configuration, returns those of the package's default users that exist.
-    pub fn look_up(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
+    pub(crate) fn look_up(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
         let Some(settings) = settings else { return Self::package_defaults(accounts) };
         settings.policy.subjects.values().filter_map(|subject| subject.uid).for_each(|uid| accounts.ask_for_uid(uid));
         let daemon_users = Self::from_settings(settings, accounts);

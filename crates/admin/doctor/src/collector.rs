@@ -8,7 +8,7 @@ use zeta_bft_k3s::collector::report::{CollectedFile, ReportRejection};
 const UNIT: &str = "zeta-bft-lookout.service";
 
 /// The collector's sample file for each configured k3s.
-pub fn report_files(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
+pub(crate) fn report_files(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
     let k3s = settings.k3s.keys();
     k3s.map(|name| (name.clone(), CollectedFile::new(settings.paths.lookout(name), name.clone()))).collect()
 }

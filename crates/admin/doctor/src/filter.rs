@@ -7,14 +7,14 @@ use std::net::IpAddr;
 
 /// A unit's IP filter. As in systemd, allow wins over deny, and an address on neither list is allowed.
 #[derive(Debug, Default)]
-pub struct IpFilter {
+pub(crate) struct IpFilter {
     allowed: Vec<IpNet>,
     denied: Vec<IpNet>,
 }
 
 impl IpFilter {
     /// Reads the filter from a unit's properties. A missing property is an empty list.
-    pub fn from_properties(properties: &UnitPropertyMap) -> Self {
+    pub(crate) fn from_properties(properties: &UnitPropertyMap) -> Self {
         let list = |name: &str| parse_networks(property(properties, name));
         Self { allowed: list("IPAddressAllow"), denied: list("IPAddressDeny") }
     }
@@ -35,7 +35,7 @@ impl IpFilter {
     }
 
     /// Whether the allow list has only loopback ranges.
-    pub fn allows_loopback_alone(&self) -> bool {
+    pub(crate) fn allows_loopback_alone(&self) -> bool {
         self.allowed.iter().all(|prefix| prefix.addr().is_loopback())
     }
 }

@@ -117,7 +117,7 @@ impl ReportSection {
     }
 
     /// A section for a group whose checks could not run.
-    pub fn skipped_whole(group: CheckGroup, why: &str) -> Self {
+    pub(crate) fn skipped_whole(group: CheckGroup, why: &str) -> Self {
         let mut section = Self::new(group);
         section.skipped("not-checked", group.as_str(), why);
         section
@@ -125,7 +125,7 @@ impl ReportSection {
 
     /// Sets the line that is printed if there are no findings.
     #[must_use]
-    pub fn summed_up(mut self, summary: impl Into<String>) -> Self {
+    pub(crate) fn summed_up(mut self, summary: impl Into<String>) -> Self {
         self.summary = summary.into();
         self
     }

@@ -18,7 +18,7 @@ const MIN_KERNEL: (u32, u32) = (5, 3);
 
 /// One reading of each of the host's clocks.
 #[derive(Clone, Debug)]
-pub struct HostClocks {
+pub(crate) struct HostClocks {
     /// The time since boot, including suspends (`CLOCK_BOOTTIME`).
     pub boottime: Duration,
     /// `CLOCK_MONOTONIC`, read just before `boottime`. On a correct system it is therefore never greater than
@@ -33,7 +33,7 @@ pub struct HostClocks {
 }
 
 /// Checks that the boot ID is readable, and that the clocks are consistent, not in the past, and synchronised.
-pub fn check_clocks(file_system: &FileSystemView, clocks: &HostClocks) -> ReportSection {
+pub(crate) fn check_clocks(file_system: &FileSystemView, clocks: &HostClocks) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Clock);
     let file = "/proc/sys/kernel/random/boot_id";
     let problem = match file_system.read(file).as_deref().map(str::trim) {
@@ -98,7 +98,7 @@ fn is_uuid(text: &str) -> bool {
 
 /// The free space of one file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FreeSpace {
+pub(crate) struct FreeSpace {
     /// Bytes available to unprivileged users.
     pub bytes: u64,
     /// Free inodes; `None` if the file system does not count them.
@@ -119,7 +119,7 @@ impl FreeSpace {
 }
 
 /// Checks the free space of each directory, and the journal's size in bytes.
-pub fn check_disk_space(
+pub(crate) fn check_disk_space(
     spaces: &[(String, Result<FreeSpace, FileReadError>)],
     journal_bytes: &Result<u64, FileReadError>,
 ) -> ReportSection {
@@ -184,7 +184,7 @@ fn format_mebibytes(bytes: u64) -> String {
 }
 
 /// Checks the kernel's version, its scheduler statistics, and how cgroups and `/proc` are mounted.
-pub fn check_kernel(file_system: &FileSystemView) -> ReportSection {
+pub(crate) fn check_kernel(file_system: &FileSystemView) -> ReportSection {
     let mut section = check_kernel_for_up(file_system);
     match file_system.read("/proc/self/mounts") {
         Ok(mounts) => check_mounts(&mounts, &mut section),

@@ -44,7 +44,7 @@ pub struct AgentUnit<'a> {
 }
 
 /// Looks up the user and the unit properties of an agent. Returns `None` if the subject is not an agent.
-pub fn agent_unit<'a>(
+pub(crate) fn agent_unit<'a>(
     kind: &SubjectKind,
     unit: &'a str,
     daemon_users: &DaemonUsers,

@@ -49,9 +49,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager, with_config_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_published::warnings::PublishedWarnings;
 use zeta_bft_settings::platform::current_platform;
-use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
-use zeta_bft_status::site::LocalSetup;
 
 /// The message shown when a check is skipped because it applies only to an installed node.
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
@@ -69,25 +67,9 @@ pub struct WardenAnswers {
     pub history: Result<Vec<HistoryEntry>, String>,
 }
 
-/// Runs all checks, one section per group.
-pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers) -> Vec<ReportSection> {
-    // `WardenAnswers` lacks the warden's list of problems, so derive the subjects' problems as the warden does.
-    let local_setup = LocalSetup::default();
-    let mut problems = Vec::new();
-    if let Ok(view) = &warden_answers.view {
-        problems
-            .extend(view.subjects.iter().filter_map(|subject| committee::subject_problem(view, subject, &local_setup)));
-    }
-    examine_with_problems(paths, warden_answers, &problems).await
-}
-
 /// Runs all checks, one section per group, and also reports the `problems` that the warden has listed. A check that
 /// needs a valid configuration or an installed node is recorded as skipped without one.
-pub async fn examine_with_problems(
-    paths: &Paths,
-    warden_answers: &WardenAnswers,
-    problems: &[Problem],
-) -> Vec<ReportSection> {
+pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers, problems: &[Problem]) -> Vec<ReportSection> {
     let file_system = FileSystemView::this();
     let is_installed_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let loaded = config::load(paths);

@@ -23,7 +23,7 @@ pub struct AgentPort {
 impl AgentPort {
     /// Finds the users that listen on `address` in the agent's network namespace. `agent` identifies the process behind
     /// the agent's Unix socket. If it is `None`, our own namespace is searched.
-    pub fn find_listeners(address: SocketAddr, agent: Option<UCred>) -> Self {
+    pub(crate) fn find_listeners(address: SocketAddr, agent: Option<UCred>) -> Self {
         let pid = match agent.and_then(|agent| agent.pid()) {
             Some(pid) => pid.to_string(),
             None => "self".to_owned(),

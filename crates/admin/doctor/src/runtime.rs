@@ -44,7 +44,7 @@ pub struct ProbedDaemon {
 }
 
 /// Connects to the socket of the warden and of each agent and wrapper, and checks its metrics port and any TCP port.
-pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
+pub(crate) async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
     let paths = &settings.paths;
     let unit = |name| settings.policy.subject(&name).map(|subject| subject.unit.clone()).unwrap_or_default();
     let mut metrics_addresses = vec![(DaemonRole::Warden, settings.warden_metrics)];

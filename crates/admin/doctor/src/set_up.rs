@@ -21,7 +21,7 @@ use zeta_bft_settings::toml_source;
 use zeta_bft_untrusted as untrusted;
 
 /// The section for a configuration that could not be loaded.
-pub fn report_load_error(error: &ConfigError) -> ReportSection {
+pub(crate) fn report_load_error(error: &ConfigError) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Configuration);
     let text = match (error, std::error::Error::source(error)) {
         // Use the one-line form, because a finding is one line. `check-config` shows the file excerpt.
@@ -244,7 +244,7 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
 
 /// Checks the owners and modes of an installed node's directories and keys. This does not apply with `--dir`, where one
 /// user owns every file.
-pub fn check_owners(
+pub(crate) fn check_owners(
     file_system: &FileSystemView,
     paths: &Paths,
     daemon_users: &DaemonUsers,

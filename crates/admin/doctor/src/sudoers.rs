@@ -26,7 +26,7 @@ impl SudoRight {
     }
 
     /// Whether the rule allows any command.
-    pub fn is_everything(&self) -> bool {
+    pub(crate) fn is_everything(&self) -> bool {
         self.command == "ALL"
     }
 }
@@ -60,7 +60,7 @@ pub fn parse_sudo_rights(output: &str) -> Option<SudoRights> {
 }
 
 /// Parses a sudo command list such as `NOPASSWD: /bin/a, PASSWD: /bin/b`, and appends each allowed command to `rights`.
-pub fn push_commands(rights: &mut Vec<SudoRight>, source: &str, runas: &str, commands: &str) {
+pub(crate) fn push_commands(rights: &mut Vec<SudoRight>, source: &str, runas: &str, commands: &str) {
     let mut nopasswd = false;
     let mut runas = runas.trim().to_owned();
     for command in split_unescaped(commands, ',') {
@@ -92,7 +92,7 @@ fn split_tag(command: &str) -> Option<(&str, &str)> {
 }
 
 /// Splits `text` at each `separator` that is neither escaped by a backslash nor inside parentheses.
-pub fn split_unescaped(text: &str, separator: char) -> Vec<&str> {
+pub(crate) fn split_unescaped(text: &str, separator: char) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut from = 0;
     let mut escaped = false;

@@ -147,7 +147,7 @@ fn check_ca_expiry(path: &Path, expires_at: u64, now: u64, section: &mut ReportS
 
 /// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `properties_by_unit`
 /// holds the units' properties.
-pub fn check_ip_filters(
+pub(crate) fn check_ip_filters(
     settings: &Settings,
     properties_by_unit: &BTreeMap<String, UnitPropertyMap>,
     section: &mut ReportSection,

@@ -14,7 +14,7 @@ const TOOL_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// # Errors
 /// [`FileReadError::Absent`] if the tool is not installed; [`FileReadError::Other`] if it times out, or fails without
 /// any output.
-pub async fn read_output(argv: &[&str]) -> Result<String, FileReadError> {
+pub(crate) async fn read_output(argv: &[&str]) -> Result<String, FileReadError> {
     let Some((program, arguments)) = argv.split_first() else { return Err(FileReadError::Absent) };
     tools::capture_text(tools::command(program).args(arguments), TOOL_TIME_LIMIT)
         .await
@@ -41,7 +41,7 @@ fn convert_tool_error(program: &str, arguments: &[&str], error: ToolError) -> Fi
 }
 
 /// The value of the line `KEY=VALUE` in a tool's output.
-pub fn find_value<'a>(output: &'a str, key: &str) -> Option<&'a str> {
+pub(crate) fn find_value<'a>(output: &'a str, key: &str) -> Option<&'a str> {
     output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
 }
 

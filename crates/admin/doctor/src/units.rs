@@ -12,7 +12,6 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
-use zeta_bft_host::tools::systemctl::ShownProperties;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::site::is_declared_stop;
 
@@ -74,7 +73,7 @@ impl UnitRole {
 }
 
 /// The systemd units that the configuration needs, by name, each with its role.
-pub fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
+pub(crate) fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
     let mut units = BTreeMap::from([
         ("zeta-bft-hand.service".to_owned(), UnitRole::Hand),
         ("zeta-bft-hand.socket".to_owned(), UnitRole::HandSocket),
@@ -121,7 +120,7 @@ pub fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
 }
 
 /// Reads the properties of these units with one `systemctl show`.
-pub async fn query_properties(
+pub(crate) async fn query_properties(
     units: impl Iterator<Item = &String>,
 ) -> Result<BTreeMap<String, UnitPropertyMap>, FileReadError> {
     let units: Vec<_> = units.map(String::as_str).collect();
@@ -129,8 +128,9 @@ pub async fn query_properties(
 }
 
 /// Parses the output of `systemctl show` (blocks of `KEY=VALUE`, separated by empty lines), keyed by `Id`.
-pub fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
-    ShownProperties::from(output).by_unit()
+#[cfg(test)]
+pub(crate) fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
+    tools::ShownProperties::from(output).by_unit()
 }
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.
@@ -478,7 +478,7 @@ impl<'a> UnitChecker<'a> {
 }
 
 /// The unit files and drop-ins of these units.
-pub fn unit_files(properties_by_unit: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
+pub(crate) fn unit_files(properties_by_unit: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
     let lists = properties_by_unit
         .values()
         .flat_map(|properties| ["FragmentPath", "DropInPaths"].map(|name| property(properties, name)));

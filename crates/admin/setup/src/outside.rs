@@ -17,10 +17,10 @@ use zeta_bft_posts::layout;
 pub const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
 const RULE_FILE_NAME: &str = "49-zeta-bft.rules";
 /// A directory that exists only if systemd is the service manager (`sd_booted(3)`).
-pub const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/systemd/system";
+pub(crate) const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 
 /// The directory in which `systemctl enable` creates a link for each unit that `zeta-bft.target` wants.
-pub const TARGET_WANTS_DIRECTORY: &str = "/etc/systemd/system/zeta-bft.target.wants";
+pub(crate) const TARGET_WANTS_DIRECTORY: &str = "/etc/systemd/system/zeta-bft.target.wants";
 
 /// What [`write_polkit_rule`] did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub fn wanted_units(policy: &Policy) -> Vec<String> {
 
 /// The units that are still enabled although their persona or guard post is no longer configured. `enabled_units` are
 /// the units that `zeta-bft.target` wants.
-pub fn stale_units<'a>(enabled_units: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
+pub(crate) fn stale_units<'a>(enabled_units: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
     let wanted = wanted_units(policy);
     let names = enabled_units.into_iter().collect::<BTreeSet<_>>();
     let personas = names.iter().filter_map(|name| {

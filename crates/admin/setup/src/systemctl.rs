@@ -107,7 +107,7 @@ impl UnitStatus {
     }
 
     /// Whether `word` is an item of the list property `name`.
-    pub fn property_contains(&self, name: &str, word: &str) -> bool {
+    pub(crate) fn property_contains(&self, name: &str, word: &str) -> bool {
         self.property(name).split_whitespace().any(|item| item == word)
     }
 }

@@ -119,7 +119,7 @@ pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<Lock
 
 impl LockedDirectory {
     /// Removes the sockets and the daemons' other runtime files.
-    pub fn remove_runtime_files(&self) {
+    pub(crate) fn remove_runtime_files(&self) {
         for path in list_runtime_files(&self.paths).unwrap_or_default() {
             let _ = std::fs::remove_file(path);
         }

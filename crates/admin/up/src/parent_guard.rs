@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The name of the hidden subcommand that runs this guard.
-pub const SUBCOMMAND: &str = "leash";
+pub(crate) const SUBCOMMAND: &str = "leash";
 /// Time limit for killing the command's processes after `up` exits. Only a process stuck in the kernel outlasts it.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,7 +34,7 @@ pub enum GuardOutcome {
 
 /// Wraps `command` so that it is killed when this process exits. `program` is the zeta-bft binary, which supervises it.
 /// The arguments and environment are copied, but the caller must set standard output and error on the result.
-pub fn guarded_command(program: &Path, command: &Command) -> Command {
+pub(crate) fn guarded_command(program: &Path, command: &Command) -> Command {
     let mut guarded = Command::new(program);
     guarded.args([SUBCOMMAND, "--parent", &std::process::id().to_string(), "--"]);
     guarded.arg(command.get_program()).args(command.get_args());

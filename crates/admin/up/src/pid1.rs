@@ -36,11 +36,11 @@ use zeta_bft_core::protocol::warden::PeerUnit;
 use zeta_bft_host::clock;
 
 /// The initial delay before an automatic restart.
-pub const RESTART_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const RESTART_WAIT: Duration = Duration::from_millis(100);
 /// The maximum delay before an automatic restart. The delay doubles while the unit keeps exiting within [`SHORT_LIFE`].
-pub const RESTART_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const RESTART_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A unit that exits sooner than this counts as failing at start-up.
-pub const SHORT_LIFE: Duration = Duration::from_secs(1);
+pub(crate) const SHORT_LIFE: Duration = Duration::from_secs(1);
 /// The wait after SIGTERM before sending SIGKILL, and the wait for the exit after SIGKILL.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for killing the orphans of exited units.
@@ -261,7 +261,7 @@ impl UnitSupervisor {
     }
 
     /// Whether `pid` is the warden that this supervisor started.
-    pub fn is_the_warden(&self, pid: u32) -> bool {
+    pub(crate) fn is_the_warden(&self, pid: u32) -> bool {
         self.state(&UnitName::Warden).is_some_and(|state| state.main_pid == Some(pid))
     }
 

@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::RunHistory;
 
 /// No error waits longer than this for its page.
-pub const ERROR_WAIT: Duration = Duration::from_mins(5);
+pub(crate) const ERROR_WAIT: Duration = Duration::from_mins(5);
 /// How long a problem must be over before its page is resolved, unless the table says otherwise.
 pub const DEFAULT_CALM: Duration = Duration::from_secs(10);
 /// Long enough for a blocked persona to try again twice, at the default tick interval.

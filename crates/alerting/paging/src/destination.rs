@@ -27,7 +27,7 @@ pub enum Destination {
 impl Destination {
     /// Whether the destination keeps a record of each alert. If so, each alert needs its own resolved notice, and an
     /// update must repeat the whole page, because it may replace the text. The other destinations are read by people.
-    pub fn tracks_alerts(self) -> bool {
+    pub(crate) fn tracks_alerts(self) -> bool {
         matches!(self, Self::Alertmanager(_) | Self::PagerDuty | Self::Webhook)
     }
 

@@ -99,7 +99,7 @@ impl HealthAssessment {
     }
 
     /// Whether the subject is a service whose probe fails. Its unit is then active, even if it has no main process.
-    pub fn is_from_probe(self, subject: &SubjectView) -> bool {
+    pub(crate) fn is_from_probe(self, subject: &SubjectView) -> bool {
         use Reason::{CannotSee, HostInDoubt, ProbeFailed, WantsHuman};
         subject.kind == KindName::Unit
             && matches!(self.reason, Some(ProbeFailed | WantsHuman | CannotSee | HostInDoubt))
@@ -126,7 +126,7 @@ impl HealthAssessment {
 
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
     /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
-    pub fn with_frozen_unit(self) -> Self {
+    pub(crate) fn with_frozen_unit(self) -> Self {
         if self.health != Health::Failing {
             return self;
         }

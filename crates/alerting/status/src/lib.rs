@@ -192,7 +192,12 @@ pub fn subject_view(
 }
 
 /// The view of one agent's verdict on a subject.
-pub fn verdict_view(persona: &PersonaId, vendor: &str, attestation: &Attestation, now: Timestamp) -> v1::VerdictView {
+pub(crate) fn verdict_view(
+    persona: &PersonaId,
+    vendor: &str,
+    attestation: &Attestation,
+    now: Timestamp,
+) -> v1::VerdictView {
     v1::VerdictView {
         persona: persona.to_string(),
         vendor: vendor.to_owned(),

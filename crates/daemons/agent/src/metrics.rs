@@ -167,19 +167,19 @@ impl AgentMetrics {
     }
 
     /// Records a heartbeat received just now from a persona's agent.
-    pub fn record_peer_heartbeat(&self, persona: &PersonaId) {
+    pub(crate) fn record_peer_heartbeat(&self, persona: &PersonaId) {
         self.committee
             .peer_heartbeat
             .set_float([persona.as_str()], zeta_bft_host::clock::since_unix_epoch().as_secs_f64());
     }
 
     /// Records when a persona's last successful tick ended.
-    pub fn record_peer_progress(&self, persona: &PersonaId, at: Timestamp) {
+    pub(crate) fn record_peer_progress(&self, persona: &PersonaId, at: Timestamp) {
         self.peer_progress.set_float([persona.as_str()], unix_seconds(at));
     }
 
     /// Records a k3s sample's probe results, node conditions and lowest disk headroom. An unknown value is -1.
-    pub fn record_k3s_sample(&self, subject: &SubjectName, sample: &Sample) {
+    pub(crate) fn record_k3s_sample(&self, subject: &SubjectName, sample: &Sample) {
         for check in HealthCheck::ALL {
             let value = sample.passes(*check).map_or(-1, i64::from);
             self.k3s_probe.set([subject.as_str(), check.as_str()], value);
@@ -217,12 +217,12 @@ impl AgentMetrics {
         self.k3s_pods.set([subject.as_str()], to_gauge_value(complete_report.map(|report| report.watched_pod_count)));
     }
 
-    pub fn count_tls_handshake(&self, outcome: HandshakeOutcome) {
+    pub(crate) fn count_tls_handshake(&self, outcome: HandshakeOutcome) {
         self.tls_handshakes.increment([outcome.as_str()]);
     }
 
     /// Records the expiry of the certificates in use, or 0 if there are none.
-    pub fn record_certificate_expiry(&self, material: Option<&TlsMaterial>) {
+    pub(crate) fn record_certificate_expiry(&self, material: Option<&TlsMaterial>) {
         let own_end = material.map_or(0, |material| material.own_end());
         let ca_end = material.map_or(0, |material| material.ca_end());
         for (certificate, end) in [("own", own_end), ("ca", ca_end)] {
@@ -231,7 +231,7 @@ impl AgentMetrics {
     }
 
     /// Records this agent's overload score.
-    pub fn set_overload_score(&self, score: u32) {
+    pub(crate) fn set_overload_score(&self, score: u32) {
         self.overload_score.set(score.into());
     }
 }

@@ -45,11 +45,11 @@ struct PingState {
 
 impl WrapperPings {
     /// Records the last ping response, or `None` while a ping is unanswered.
-    pub fn set_last_response(&self, response: Option<LastPingResponse>) {
+    pub(crate) fn set_last_response(&self, response: Option<LastPingResponse>) {
         self.lock_state().last_response = response;
     }
 
-    pub fn on_disconnect(&self) {
+    pub(crate) fn on_disconnect(&self) {
         let mut state = self.lock_state();
         state.last_response = None;
         state.pulse.close();
@@ -87,7 +87,7 @@ impl PingSchedule {
     }
 
     /// Adds the wrapper that serves `socket`.
-    pub fn add_wrapper(&mut self, subject: &SubjectName, socket: &Path) -> Arc<WrapperPings> {
+    pub(crate) fn add_wrapper(&mut self, subject: &SubjectName, socket: &Path) -> Arc<WrapperPings> {
         let known =
             Mutex::new(PingState { last_response: None, pulse: PulseReader::new(socket), pulse_at: Timestamp::ZERO });
         let pings = Arc::new(WrapperPings { ping_due: Notify::new(), state: known });

@@ -59,7 +59,7 @@ pub enum ExecutorError {
 }
 
 /// Takes the listening socket that systemd passed in.
-pub fn take_activation_socket() -> Result<UnixListener, ExecutorError> {
+pub(crate) fn take_activation_socket() -> Result<UnixListener, ExecutorError> {
     let taken = listenfd::ListenFd::from_env().take_unix_listener(0).map_err(ExecutorError::Socket)?;
     let listener = taken.ok_or(ExecutorError::NoSocket)?;
     listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener)).map_err(ExecutorError::Socket)

@@ -45,7 +45,7 @@ const REQUESTS_PER_SECOND: u32 = 2;
 const REQUEST_BURST: u32 = 40;
 
 /// The gRPC service through which agents and wrappers reach the warden.
-pub struct AgentsSocket<B> {
+pub(crate) struct AgentsSocket<B> {
     backend: Arc<B>,
     policy: Arc<Policy>,
     mailbox: Mailbox,
@@ -206,7 +206,7 @@ pub(super) type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + 
 
 impl<B: Backend> AgentsSocket<B> {
     /// Serves a `Submit` call: queues an agent's statements until its stream ends or a newer one replaces it.
-    pub async fn receive_statements(
+    pub(crate) async fn receive_statements(
         &self,
         request: Request<impl Stream<Item = Result<v1::SubmitRequest, Status>> + Unpin>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
@@ -237,7 +237,7 @@ impl<B: Backend> AgentsSocket<B> {
     }
 
     /// Serves a `Challenge` call: streams liveness challenges to a unit's main process, and forwards its answers.
-    pub async fn send_challenges(
+    pub(crate) async fn send_challenges(
         &self,
         request: Request<impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin + Send + 'static>,
     ) -> Result<Response<ReplyStream<v1::ChallengeRequest>>, Status> {

@@ -155,7 +155,7 @@ impl Committee {
 }
 
 /// The read-only gRPC service that gives any user the node's status, explanations and history.
-pub struct InspectSocket {
+pub(crate) struct InspectSocket {
     committee: Arc<Committee>,
     mailbox: Mailbox,
 }

@@ -25,7 +25,7 @@ pub struct PendingRecord {
 }
 
 /// Durable storage for records: the journal, or a test double.
-pub trait DurableStorage: Send + 'static {
+pub(crate) trait DurableStorage: Send + 'static {
     type Error: std::error::Error + Send + 'static;
 
     /// Appends one record without syncing it. Fails if it does not continue the chain or cannot be written.
@@ -53,7 +53,7 @@ impl DurableStorage for Journal {
 
 /// Why the journal thread stopped.
 #[derive(Debug, thiserror::Error)]
-pub enum JournalFailure<E: std::error::Error + 'static> {
+pub(crate) enum JournalFailure<E: std::error::Error + 'static> {
     /// An append or sync failed.
     #[error(transparent)]
     Journal(E),
@@ -64,7 +64,7 @@ pub enum JournalFailure<E: std::error::Error + 'static> {
 
 /// The engine's handle to the journal thread.
 #[derive(Debug)]
-pub struct JournalThread {
+pub(crate) struct JournalThread {
     records: Sender<Vec<PendingRecord>>,
     thread: JoinHandle<()>,
 }
@@ -87,13 +87,7 @@ impl JournalThread {
         Ok(Self { records, thread })
     }
 
-    /// Queues a record. [`WardenInput::Synced`] follows once it is on disk.
-    pub fn append(&self, record: PendingRecord) {
-        self.append_all(vec![record]);
-    }
-
-    /// Queues records that share one fdatasync. If they were queued one by one, the thread could start to sync the
-    /// first, and the others would wait for a second sync.
+    /// Queues records that share one fdatasync. [`WardenInput::Synced`] follows once they are on disk.
     pub(crate) fn append_all(&self, records: Vec<PendingRecord>) {
         if !records.is_empty() && self.records.send(records).is_err() {
             tracing::error!("the journal thread has exited; no more records are written");
@@ -174,7 +168,7 @@ mod tests {
         let (synced, mut heard) = unbounded_channel();
         let thread = JournalThread::spawn(fake, report_synced_to(synced), |error| panic!("{error}")).unwrap();
         for seq in 1..=200 {
-            thread.append(record(seq));
+            thread.append_all(vec![record(seq)]);
         }
         thread.finish();
         let log = log.lock().unwrap();
@@ -209,7 +203,7 @@ mod tests {
         let thread =
             JournalThread::spawn(fake, report_synced_to(synced), move |error| failed.send(error.to_string()).unwrap())
                 .unwrap();
-        thread.append(record(1));
+        thread.append_all(vec![record(1)]);
         assert_eq!(failure.recv().unwrap(), "the journal thread panicked");
         thread.finish();
         assert!(heard.try_recv().is_err());
@@ -224,10 +218,10 @@ mod tests {
         let thread =
             JournalThread::spawn(fake, report_synced_to(synced), move |error| failed.send(error.to_string()).unwrap())
                 .unwrap();
-        thread.append(record(1));
+        thread.append_all(vec![record(1)]);
         assert_eq!(failure.recv().unwrap(), "no space");
         let before = log.lock().unwrap().len();
-        thread.append(record(2));
+        thread.append_all(vec![record(2)]);
         thread.finish();
         assert_eq!(log.lock().unwrap().len(), before);
         assert!(heard.try_recv().is_err());

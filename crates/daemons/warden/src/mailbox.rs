@@ -111,7 +111,7 @@ impl Mailbox {
 
     /// Tells the protocol core that a liveness challenge was sent to process `pid`. If the queue is full, the message
     /// is dropped, and the timeout counts from when the core issued the challenge.
-    pub fn challenge_left(&self, pid: u32, nonce: Nonce) {
+    pub(crate) fn challenge_left(&self, pid: u32, nonce: Nonce) {
         let _ = self.answers.try_send(WardenInput::ChallengeSent { pid, nonce });
     }
 
@@ -169,7 +169,7 @@ impl Mailbox {
     }
 
     /// Opens the stream on which the warden sends challenges to `pid`, the main process of a unit.
-    pub async fn open_line(&self, pid: u32) -> Result<mpsc::Receiver<Nonce>, WardenStopping> {
+    pub(crate) async fn open_line(&self, pid: u32) -> Result<mpsc::Receiver<Nonce>, WardenStopping> {
         let (stream, challenges) = mpsc::channel(4);
         self.calls.send(EngineCall::OpenChallenges { pid, stream }).await.map_err(|_| WardenStopping)?;
         Ok(challenges)

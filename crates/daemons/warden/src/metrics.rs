@@ -3,7 +3,8 @@
 mod labels;
 mod posts;
 
-pub use labels::{PAGE_CAUSE_LABELS, REFUSAL_LABELS};
+pub use labels::PAGE_CAUSE_LABELS;
+pub(crate) use labels::REFUSAL_LABELS;
 
 use labels::label_or_other;
 use posts::PostsMetrics;

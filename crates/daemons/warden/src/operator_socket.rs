@@ -23,7 +23,7 @@ const MAX_REASON_BYTES: usize = 512;
 
 /// The users that may give operator commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AllowedOperators {
+pub(crate) enum AllowedOperators {
     /// Only root.
     Root,
     /// Root, and also the user that runs the committee when it was started with `--dir`.
@@ -47,7 +47,7 @@ impl AllowedOperators {
 }
 
 /// The gRPC service for the operator's orders: hold, release, approve and readmit.
-pub struct OperatorSocket {
+pub(crate) struct OperatorSocket {
     operators: AllowedOperators,
     policy: Arc<Policy>,
     mailbox: Mailbox,

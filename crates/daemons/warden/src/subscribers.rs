@@ -12,11 +12,11 @@ use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 
 /// Maximum statements queued for one agent that subscribes to episode updates.
-pub const WATCHER_QUEUE: usize = 256;
+pub(crate) const WATCHER_QUEUE: usize = 256;
 
 /// The open streams on which the warden sends episodes and receipts to agents, and challenges to processes.
 #[derive(Debug, Default)]
-pub struct Subscribers {
+pub(crate) struct Subscribers {
     episodes: BTreeMap<SubjectName, Envelope>,
     watchers: BTreeMap<SubjectName, mpsc::Sender<Envelope>>,
     challenge_streams: BTreeMap<u32, mpsc::Sender<Nonce>>,
@@ -60,7 +60,7 @@ impl Subscribers {
     }
 
     /// Sends a receipt that is on disk to all watchers.
-    pub fn publish_receipt(&mut self, receipt: &Envelope) {
+    pub(crate) fn publish_receipt(&mut self, receipt: &Envelope) {
         self.broadcast(receipt);
     }
 
@@ -81,7 +81,7 @@ impl Subscribers {
     }
 
     /// Registers the stream that carries challenges to `pid`, a unit's main process.
-    pub fn open_line(&mut self, pid: u32, stream: mpsc::Sender<Nonce>) {
+    pub(crate) fn open_line(&mut self, pid: u32, stream: mpsc::Sender<Nonce>) {
         self.challenge_streams.retain(|_, other| !other.is_closed());
         self.challenge_streams.insert(pid, stream);
     }

@@ -33,7 +33,7 @@ impl DiskSample {
     }
 
     /// How many bytes are `percent` of the file system's size.
-    pub fn percent_of_total(self, percent: u8) -> u64 {
+    pub(crate) fn percent_of_total(self, percent: u8) -> u64 {
         (self.total / 100).saturating_mul(percent.into())
     }
 
@@ -73,11 +73,11 @@ impl DiskMonitor {
     }
 
     /// The mount points of those `roots` that were out of space or inodes at the last sample.
-    pub fn full_mounts(&self) -> BTreeSet<String> {
+    pub(crate) fn full_mounts(&self) -> BTreeSet<String> {
         self.full_mount_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub fn is_any_full(&self) -> bool {
+    pub(crate) fn is_any_full(&self) -> bool {
         !self.full_mounts().is_empty()
     }
 
@@ -90,7 +90,7 @@ impl DiskMonitor {
 
     /// The latest of the device's samples with the most free space. Growth is measured from this sample, so that space
     /// freed earlier in the window does not hide it.
-    pub fn emptiest_sample(&self, device: u64) -> Option<DiskSample> {
+    pub(crate) fn emptiest_sample(&self, device: u64) -> Option<DiskSample> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         samples.iter().filter(|sample| sample.device == device).max_by_key(|sample| sample.free).copied()
     }

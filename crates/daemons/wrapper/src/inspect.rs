@@ -36,7 +36,7 @@ impl TickInspector {
     /// Checks the settings with which the next run would begin. Returns true if a run of the model is needed to show
     /// whether the CLI loads them. If damage to them disables a restriction, runs are halted unless the mode is
     /// observe.
-    pub async fn check_settings(&mut self, job: &TickJob, keeper: &mut SettingsKeeper) -> bool {
+    pub(crate) async fn check_settings(&mut self, job: &TickJob, keeper: &mut SettingsKeeper) -> bool {
         keeper.before_tick().await;
         let runner = CommandRunner { under_repair: repair_query::NO_SUBJECT, ..job.runner() };
         let needs_tick = self.rules.reload_and_validate(&job.wrapper.settings, &runner, keeper).await;
@@ -48,7 +48,7 @@ impl TickInspector {
     }
 
     /// Looks for an obstacle and tests the persona's shell after a run. An obstacle is named in the tick's error line.
-    pub async fn inspect_run(
+    pub(crate) async fn inspect_run(
         &mut self,
         job: &TickJob,
         finished: &mut FinishedTick,

@@ -56,7 +56,11 @@ pub(crate) struct TickJob {
 
 impl TickJob {
     /// A tick of the wrapper's own persona, as it is configured.
-    pub fn for_own_persona(wrapper: Arc<WrapperConfig>, relay: OutputRelay, stopped: watch::Receiver<bool>) -> Self {
+    pub(crate) fn for_own_persona(
+        wrapper: Arc<WrapperConfig>,
+        relay: OutputRelay,
+        stopped: watch::Receiver<bool>,
+    ) -> Self {
         Self {
             persona: wrapper.persona.clone(),
             role: TickRole::Own,
@@ -93,7 +97,7 @@ impl TickJob {
     }
 
     /// Passes `notice` to the model in the environment variable `variable`, and at the end of a preset's prompt.
-    pub fn add_notice(&mut self, variable: &str, notice: Option<String>) {
+    pub(crate) fn add_notice(&mut self, variable: &str, notice: Option<String>) {
         let Some(notice) = notice else { return };
         if self.wrapper.settings.work.ends_with_prompt
             && let Some(prompt) = self.argv.last_mut()
@@ -104,7 +108,7 @@ impl TickJob {
     }
 
     /// Awaits `work`. Returns `None` if the job is stopped first.
-    pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = work => Some(done),
             () = until_stopped(self.stopped.clone()) => None,

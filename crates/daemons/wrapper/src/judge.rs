@@ -38,12 +38,12 @@ impl TickJudge {
         Self { file, saved: serde_json::to_value(&histories).unwrap_or_default(), histories }
     }
 
-    pub fn history_mut(&mut self, persona: &PersonaId) -> &mut PersonaHistory {
+    pub(crate) fn history_mut(&mut self, persona: &PersonaId) -> &mut PersonaHistory {
         self.histories.entry(persona.to_string()).or_default()
     }
 
     /// Whether the job's model may be started with these settings.
-    pub fn allows_run(&mut self, job: &TickJob, settings: &CliSettingsState) -> bool {
+    pub(crate) fn allows_run(&mut self, job: &TickJob, settings: &CliSettingsState) -> bool {
         let is_allowed = match job.role {
             TickRole::Own | TickRole::OwnOnOtherCli => may_start_model(self.history_mut(&job.persona), settings),
             TickRole::Guest => !settings.blocks_model_start,
@@ -53,7 +53,7 @@ impl TickJudge {
     }
 
     /// The verdict on a tick for which the settings allowed no run.
-    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: CliSettingsState) -> TickVerdict {
+    pub(crate) async fn judge_refused_tick(&mut self, job: &TickJob, settings: CliSettingsState) -> TickVerdict {
         self.judge_and_store(
             job,
             &mut JudgeHistory::default(),
@@ -63,7 +63,7 @@ impl TickJudge {
     }
 
     /// Gives the verdict on a tick that has run, and stores the new histories of the persona, its CLI and its settings.
-    pub async fn judge_run(
+    pub(crate) async fn judge_run(
         &mut self,
         job: &TickJob,
         finished: &FinishedTick,

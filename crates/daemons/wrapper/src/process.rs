@@ -107,7 +107,7 @@ pub(super) struct CommandRunner<'a> {
 
 impl CommandRunner<'_> {
     /// Runs a check for at most `time_limit`. `None` if the wrapper is stopped first.
-    pub async fn run_check(&self, argv: &[String], time_limit: Duration) -> Option<CommandRun> {
+    pub(crate) async fn run_check(&self, argv: &[String], time_limit: Duration) -> Option<CommandRun> {
         let limits = TimeLimits { total: time_limit, after_success: None };
         self.run_command(RunPurpose::Check, argv, limits, OutputCapture::default()).await
     }

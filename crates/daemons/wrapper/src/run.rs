@@ -53,7 +53,7 @@ impl FinishedTick {
     }
 
     /// A tick that failed before its command could run.
-    pub fn without_run(report: TickReport) -> Self {
+    pub(crate) fn without_run(report: TickReport) -> Self {
         let began_at = zeta_bft_host::clock::now();
         let ended = ProcessEnd::NotStarted;
         let capture = OutputCapture::default();
@@ -77,7 +77,7 @@ impl FinishedTick {
 
     /// A failed tick that stands for the `runs` that earlier wrappers did not survive. The CLI is not run, because it
     /// would end this wrapper too, before the agents could vote for a rollback.
-    pub fn for_fatal_runs(runs: u32) -> Self {
+    pub(crate) fn for_fatal_runs(runs: u32) -> Self {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
         let report = TickReport::new(reading::broken(Reason::TickFailed), Some(error_line));
         Self { ends_wrapper: true, ..Self::without_run(report) }

@@ -73,7 +73,7 @@ impl TickPipeline {
     }
 
     /// Runs one tick: runs the model if it is due, inspects the node, and judges and publishes the result.
-    pub async fn run_tick(&mut self, job: &mut TickJob) -> Option<CompletedTick> {
+    pub(crate) async fn run_tick(&mut self, job: &mut TickJob) -> Option<CompletedTick> {
         self.apply_repair_state(job).await?;
         job.unless_stopped(self.end_resolved_disk_blocks(&job.wrapper)).await?;
 
@@ -131,7 +131,7 @@ impl TickPipeline {
     }
 
     /// Publishes a failure that kept a tick from beginning. It is not judged.
-    pub async fn fail_without_run(&mut self, job: &TickJob, report: TickReport) -> CompletedTick {
+    pub(crate) async fn fail_without_run(&mut self, job: &TickJob, report: TickReport) -> CompletedTick {
         let verdict = TickVerdict { error_line: report.error_line.clone(), ..TickVerdict::new(report.classification) };
         let finished = FinishedTick::without_run(report);
         self.log.append(job, &finished, &verdict).await;
@@ -142,7 +142,7 @@ impl TickPipeline {
     }
 
     /// Ends the blocks of personas whose disks have free space again.
-    pub async fn end_resolved_disk_blocks(&mut self, wrapper: &WrapperConfig) {
+    pub(crate) async fn end_resolved_disk_blocks(&mut self, wrapper: &WrapperConfig) {
         if !self.schedule.blocks.by_persona.is_empty() {
             self.schedule.blocks.end_resolved_blocks().await;
             self.write_notes(wrapper).await;
@@ -386,7 +386,7 @@ impl TickPipeline {
     }
 
     /// Collects the notes of all parts, and writes `notes.json` if they have changed.
-    pub async fn write_notes(&mut self, wrapper: &WrapperConfig) {
+    pub(crate) async fn write_notes(&mut self, wrapper: &WrapperConfig) {
         let history = self.judge.history_mut(&wrapper.persona);
         let notes = WrapperNotes {
             login_ends_ms: login::read_expiry_ms(&wrapper.settings).await,

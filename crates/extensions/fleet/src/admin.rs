@@ -40,7 +40,7 @@ fn read_file(path: &Path) -> Result<String, SetupError> {
 
 /// Locks the fleet directory against other commands until the result is dropped, if its file system supports
 /// locks. Fails if another command holds the lock.
-pub fn lock_directory(directory: &Path) -> Result<Option<FileLock>, SetupError> {
+pub(crate) fn lock_directory(directory: &Path) -> Result<Option<FileLock>, SetupError> {
     let authority_dir = plan::authority_directory(directory);
     let file = std::fs::File::open(&authority_dir)
         .map_err(|error| file_error(&authority_dir)(format!("{error}; name the directory of `zeta-bft fleet init`")))?;

@@ -15,11 +15,11 @@ const MIN_FAILING_NODES: usize = 2;
 /// Maps each failing node to the time at which its failure began. The time distinguishes a new failure from one that
 /// was already acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailingNodes(pub BTreeMap<String, u64>);
+pub(crate) struct FailingNodes(pub BTreeMap<String, u64>);
 
 impl FailingNodes {
     /// Whether this set holds the failure of `node` that began at `since_ms`.
-    pub fn contains_failure(&self, node: &str, since_ms: u64) -> bool {
+    pub(crate) fn contains_failure(&self, node: &str, since_ms: u64) -> bool {
         self.0.get(node) == Some(&since_ms)
     }
 }

@@ -118,7 +118,7 @@ pub fn read_enrolled_nodes(paths: &FleetPaths, settings: &FleetSettings) -> Resu
 
 /// The enrolled nodes. If this node is not listed, it is added with `own_key`, so that it still trusts its own
 /// status.
-pub fn enrolment_with_self(
+pub(crate) fn enrolment_with_self(
     paths: &FleetPaths,
     settings: &FleetSettings,
     own_key: Option<PublicKey>,

@@ -99,7 +99,7 @@ impl EtcdHealth {
     }
 
     /// Pairs of a problem and advice for the operator. Alarms come before members that are down.
-    pub fn problems_with_advice(&self) -> Vec<(String, &'static str)> {
+    pub(crate) fn problems_with_advice(&self) -> Vec<(String, &'static str)> {
         let alarms = self.active_alarms().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE.as_str()));
         alarms.chain(self.down_members().map(|member| (member.describe(), member.advice()))).collect()
     }

@@ -13,7 +13,7 @@ impl FleetPaths {
     }
 
     /// The directory for certificates and the list of enrolled nodes.
-    pub fn public_config_dir(&self) -> PathBuf {
+    pub(crate) fn public_config_dir(&self) -> PathBuf {
         self.0.config().join("fleet")
     }
 
@@ -22,13 +22,13 @@ impl FleetPaths {
     }
 
     /// The directory for the fleet process's private keys.
-    pub fn secrets_dir(&self) -> PathBuf {
+    pub(crate) fn secrets_dir(&self) -> PathBuf {
         self.0.keys().join("fleet")
     }
 
     /// The path of a private key. For the unprivileged systemd service, this is the copy in `$CREDENTIALS_DIRECTORY`;
     /// otherwise it is in [`Self::secrets_dir`].
-    pub fn secret_file(&self, name: &str) -> PathBuf {
+    pub(crate) fn secret_file(&self, name: &str) -> PathBuf {
         let is_service =
             ServiceManager::for_paths(&self.0) == ServiceManager::Systemd && !rustix::process::geteuid().is_root();
         match std::env::var_os("CREDENTIALS_DIRECTORY") {

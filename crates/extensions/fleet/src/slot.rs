@@ -78,7 +78,7 @@ pub struct HeldSlot {
 
 impl HeldSlot {
     /// The slot's holder, or `None` if the value is unreadable. A slot with an unreadable value still counts as taken.
-    pub fn parse_claim(&self) -> Option<SlotClaim> {
+    pub(crate) fn parse_claim(&self) -> Option<SlotClaim> {
         serde_json::from_slice(&self.value).ok()
     }
 
@@ -120,7 +120,7 @@ pub(crate) struct SlotMemory {
 
 /// The input to one [`SlotKeeper::step`], besides the warden's status.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotStepInput<'a> {
+pub(crate) struct SlotStepInput<'a> {
     pub held_slots: &'a [HeldSlot],
     /// The latest `fleet unlock` of a slot that this node held.
     pub unlock: Option<&'a UnlockRecord>,

@@ -139,7 +139,7 @@ impl FleetNodeStatus {
     }
 
     /// Whether this status differs from `earlier` in more than `at_ms` and `note`.
-    pub fn has_changed_since(&self, earlier: &Self) -> bool {
+    pub(crate) fn has_changed_since(&self, earlier: &Self) -> bool {
         *earlier != Self { at_ms: earlier.at_ms, note: earlier.note.clone(), ..self.clone() }
     }
 }

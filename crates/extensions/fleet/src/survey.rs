@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A summary of all nodes' statuses: which nodes are silent, failing or restarting.
 #[derive(Clone, Debug, Default)]
-pub struct FleetSurvey {
+pub(crate) struct FleetSurvey {
     pub enrolled_count: usize,
     /// Enrolled nodes without a fresh, verified status.
     pub stale: BTreeSet<String>,
@@ -43,7 +43,7 @@ impl FleetSurvey {
     }
 
     /// Adds one node's verified status. From a stale status, only its time and whether the node is a server are used.
-    pub fn add_status(&mut self, status: &FleetNodeStatus, now_ms: u64) {
+    pub(crate) fn add_status(&mut self, status: &FleetNodeStatus, now_ms: u64) {
         let node = &status.node;
         let fresh = !status.is_stale(now_ms);
         match status.k3s.as_ref().filter(|k3s| k3s.group == SlotGroup::Server) {

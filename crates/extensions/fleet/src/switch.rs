@@ -30,7 +30,7 @@ impl FleetSwitch {
 
     /// Builds the record that turns this switch on or off. Its serial number is at least `now_ms`, so serials keep
     /// rising even after etcd is restored from a backup.
-    pub fn next_record(&self, on: bool, by: &str, reason: &str, now_ms: u64) -> Self {
+    pub(crate) fn next_record(&self, on: bool, by: &str, reason: &str, now_ms: u64) -> Self {
         let serial = self.serial.saturating_add(1).max(now_ms);
         Self { serial, on, by: by.to_owned(), reason: reason.to_owned(), at_ms: now_ms, until_ms: None }
     }

@@ -34,7 +34,7 @@ pub(crate) struct FleetView {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct NodeView {
+pub(crate) struct NodeView {
     pub node: String,
     /// `healthy`, `degraded`, `lost`, `stale` or `unverified`.
     pub health: &'static str,
@@ -183,7 +183,7 @@ fn outdated_lists_warning(nodes: &[NodeView]) -> Option<String> {
 }
 
 /// Reads the view of every node that is enrolled or has a status in etcd, sorted by name.
-pub async fn read_nodes(fleet: &mut FleetConnection) -> Result<Vec<NodeView>, EtcdError> {
+pub(crate) async fn read_nodes(fleet: &mut FleetConnection) -> Result<Vec<NodeView>, EtcdError> {
     let FleetConnection { settings, enrolment, store, .. } = fleet;
     let mut nodes = BTreeMap::new();
     let add = |name: &str, value: &[u8]| {

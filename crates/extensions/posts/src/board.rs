@@ -72,7 +72,7 @@ pub struct PostRow {
 }
 
 impl PostRow {
-    pub fn without_persona(post: u32, state: &str, why: &str) -> Self {
+    pub(crate) fn without_persona(post: u32, state: &str, why: &str) -> Self {
         Self { post, state: state.to_owned(), why: why.to_owned(), ..Self::default() }
     }
 }

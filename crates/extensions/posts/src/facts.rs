@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands in for the subject name in a hold that covers all subjects.
-pub const ALL_SUBJECTS: &str = "*";
+pub(crate) const ALL_SUBJECTS: &str = "*";
 
 #[derive(Clone, Debug, Default)]
 pub struct SchedulerFacts {

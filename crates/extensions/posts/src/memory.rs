@@ -21,7 +21,7 @@ pub const MAX_FILE_BYTES: usize = 64 * 1024;
 pub const MAX_TOTAL_BYTES: usize = 128 * 1024;
 /// The total size limit of conflict copies, which are kept when two ticks edit the same memory file. It is large enough
 /// for all the changes of two ticks.
-pub const MAX_COPY_BYTES: usize = 2 * MAX_TOTAL_BYTES;
+pub(crate) const MAX_COPY_BYTES: usize = 2 * MAX_TOTAL_BYTES;
 /// Maximum number of conflict copies (files kept when two ticks changed the same file) passed to one tick. Their total
 /// size is limited to [`MAX_FILE_BYTES`], so that the request fits into one gRPC message.
 const MAX_COPIES_PER_TICK: usize = 8;
@@ -83,7 +83,7 @@ pub enum MemoryRefusal {
 }
 
 impl MemoryRefusal {
-    pub fn message_for(self, path: &str) -> String {
+    pub(crate) fn message_for(self, path: &str) -> String {
         format!("{} was not saved: {self}", path.escape_debug().take(MAX_PATH_BYTES).collect::<String>())
     }
 }
@@ -94,7 +94,7 @@ pub fn digest(text: &str) -> String {
 
 /// Refuses a memory file's path if it is too long or too deep, has unusual characters, or looks like a credential or a
 /// hook.
-pub fn validate_memory_path(path: &str) -> Result<(), MemoryRefusal> {
+pub(crate) fn validate_memory_path(path: &str) -> Result<(), MemoryRefusal> {
     let is_plain = |part: &str| {
         part.starts_with(|c: char| c.is_alphanumeric() || c == '_')
             && part.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
@@ -128,7 +128,7 @@ fn sanitise_text(text: &str) -> Result<String, MemoryRefusal> {
 
 /// Whether `path` has the form `NAME.from-INSTANCE`. Such a conflict copy keeps the later write when two ticks change
 /// the same file.
-pub fn is_conflict_copy(path: &str) -> bool {
+pub(crate) fn is_conflict_copy(path: &str) -> bool {
     path.rsplit_once(".from-").is_some_and(|(_, id)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
@@ -155,7 +155,11 @@ pub(crate) fn files_for_tick(files: &MemoryFiles) -> MemoryFiles {
 /// Applies a tick's changes to the memory files. An edit that conflicts with another tick's is saved as a separate
 /// copy. A file whose change is refused keeps its old text. Returns up to [`MAX_NOTES`] messages about refused changes,
 /// and about older copies removed to free space.
-pub fn apply_changes(files: &mut MemoryFiles, changes: &[MemoryChange], author: MemoryAuthor<'_>) -> Vec<String> {
+pub(crate) fn apply_changes(
+    files: &mut MemoryFiles,
+    changes: &[MemoryChange],
+    author: MemoryAuthor<'_>,
+) -> Vec<String> {
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.
     changes.sort_by_key(|change| change.text.as_ref().map(String::len) > files.get(&change.path).map(String::len));

@@ -84,7 +84,7 @@ pub struct RefusedPlacement {
 }
 
 impl RefusedPlacement {
-    pub fn fix_advice(&self) -> String {
+    pub(crate) fn fix_advice(&self) -> String {
         format!(
             "replace `command` with `harness` and `prompt` in {}, then {}",
             current_platform().persona_table_name(&self.culprit),

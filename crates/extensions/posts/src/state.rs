@@ -33,7 +33,7 @@ pub struct PostsState {
 
 impl PostsState {
     /// The scheduler's reservation for each tick that may still be running.
-    pub fn running_claims(&self) -> impl Iterator<Item = &TickClaim> {
+    pub(crate) fn running_claims(&self) -> impl Iterator<Item = &TickClaim> {
         self.personas.values().filter_map(|persona| persona.running.as_ref())
     }
 }
@@ -148,7 +148,7 @@ pub struct Cooldown {
 impl Cooldown {
     /// Whether this cool-down applies to `placement`. One for a failed tick applies only to its own placement. Any
     /// other applies to the whole wrapper.
-    pub fn applies_to_placement(&self, placement: &Placement) -> bool {
+    pub(crate) fn applies_to_placement(&self, placement: &Placement) -> bool {
         if self.cause == FailoverCause::TickFailed {
             self.placement == *placement
         } else {

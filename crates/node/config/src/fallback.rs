@@ -139,7 +139,7 @@ pub fn forbids_repairs(paths: &Paths) -> bool {
 }
 
 /// The configuration files as written. If they are invalid and `paths` allows a fallback, the last valid copy instead.
-pub fn sources_in_force(paths: &Paths) -> Result<Vec<SourceFile>, ConfigError> {
+pub(crate) fn sources_in_force(paths: &Paths) -> Result<Vec<SourceFile>, ConfigError> {
     let written = read_sources(paths);
     if !has_config_fallback(paths) || !paths.roster().exists() {
         return written;

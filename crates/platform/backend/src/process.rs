@@ -106,7 +106,7 @@ impl ProcessBackend {
     }
 
     /// Sends a request that only reads state, and waits up to [`REPLY_TIMEOUT`] for its answer.
-    pub async fn ask_with_timeout(&self, request: &UpRequest) -> Result<UpAnswer, BackendError> {
+    pub(crate) async fn ask_with_timeout(&self, request: &UpRequest) -> Result<UpAnswer, BackendError> {
         let timed_out = |_| self.unreachable_error(format!("no reply within {} s", REPLY_TIMEOUT.as_secs()));
         tokio::time::timeout(REPLY_TIMEOUT, self.ask(request)).await.map_err(timed_out)?
     }

@@ -69,7 +69,7 @@ impl SystemdBackend {
 }
 
 /// Builds the request that asks the executor to perform a permitted action. The digest is that of the warden's policy.
-pub fn action_request_for(permit: &ActionPermit, policy_digest: Digest) -> ActionRequest {
+pub(crate) fn action_request_for(permit: &ActionPermit, policy_digest: Digest) -> ActionRequest {
     ActionRequest {
         policy: policy_digest,
         subject: permit.subject().clone(),

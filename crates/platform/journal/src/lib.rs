@@ -37,7 +37,7 @@ mod salt;
 
 pub use disk::{Disk, FileDisk};
 pub use layout::{MAGIC, Scan, scan};
-pub use recovery::{compact, last_roster, records_to_keep, recover};
+pub use recovery::{compact, last_roster, recover};
 pub use salt::Salt;
 
 use layout::{FILE_HEADER_LEN, LARGEST_RECORD, RecordOrigin, encode_file_header, encode_record};

@@ -64,7 +64,7 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
 
 /// The encoded records that compaction must keep so that [`recover`] gives the same result afterwards. Returns `None`
 /// if the journal is damaged, because a damaged journal must not be compacted.
-pub fn records_to_keep<C: StatementCodec + Codec<CompactedHead>>(
+pub(crate) fn records_to_keep<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
     warden_key: &VerifyingKey,
     codec: &C,

@@ -6,7 +6,7 @@ use zeta_bft_policy::types::Timestamp;
 
 /// Signed messages (statements) allowed per second from one sender. On a node with three personas, a correct agent
 /// sends fewer than 20.
-pub const STATEMENTS_PER_SECOND: u32 = 100;
+pub(crate) const STATEMENTS_PER_SECOND: u32 = 100;
 /// The allowed burst of statements, for example after a reconnect.
 pub const STATEMENTS_AT_ONCE: u32 = 200;
 

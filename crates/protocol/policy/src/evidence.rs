@@ -10,8 +10,8 @@ mod unit;
 pub use context::{DownCause, DownUnit, JobTrouble, PartOfUnit, PendingWork, RunLimit, UnitContext, UnitNote};
 pub use states::{ActiveState, RunResult, StopStage, SubState};
 pub use unit::{
-    AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,
-    classify_unit, classify_with_stop_intent, is_operator_intent, is_starting,
+    Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState, classify_unit, classify_with_stop_intent,
+    is_operator_intent, is_starting,
 };
 
 #[macro_export]

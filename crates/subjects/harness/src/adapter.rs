@@ -141,7 +141,7 @@ pub enum ExtraDirectory {
 
 impl CliAdapter {
     /// Appends `prompt` to `argv`, with the flag that this CLI needs before it.
-    pub fn push_prompt(&self, argv: &mut Vec<String>, prompt: &str) {
+    pub(crate) fn push_prompt(&self, argv: &mut Vec<String>, prompt: &str) {
         let words = [self.prompt_flag, prompt];
         if self.prompt_flag.ends_with('=') {
             argv.push(words.concat());

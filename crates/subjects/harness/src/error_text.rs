@@ -59,7 +59,7 @@ impl CliError {
     }
 
     /// Copies missing details from the preceding event if it describes the same error.
-    pub fn fill_missing_details_from(&mut self, earlier: &Self) {
+    pub(crate) fn fill_missing_details_from(&mut self, earlier: &Self) {
         if self.text.is_empty() || self.text == earlier.text {
             self.text.clone_from(&earlier.text);
             self.reason_from_type = self.reason_from_type.or(earlier.reason_from_type);

@@ -33,7 +33,7 @@ impl OpenCalls {
     }
 
     /// Ends the latest call. Use this for a result that was too large to read, and whose id is therefore unknown.
-    pub fn end_latest(&mut self) {
+    pub(crate) fn end_latest(&mut self) {
         self.0.pop();
     }
 

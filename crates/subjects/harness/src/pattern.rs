@@ -37,7 +37,7 @@ impl Pattern {
     }
 
     /// The first capture group that took part in the first match.
-    pub fn first_capture<'a>(&self, text: &'a str) -> Option<&'a str> {
+    pub(crate) fn first_capture<'a>(&self, text: &'a str) -> Option<&'a str> {
         self.regex().captures(text)?.iter().skip(1).flatten().next().map(|group| group.as_str())
     }
 }
@@ -50,7 +50,7 @@ pub(super) struct WordingRule {
 }
 
 impl WordingRule {
-    pub fn to_fault_pattern(&'static self) -> FaultPattern {
+    pub(crate) fn to_fault_pattern(&'static self) -> FaultPattern {
         FaultPattern { regex: LineRegex(RegexSource::BuiltIn(&self.pattern)), reason: self.reason, loose: false }
     }
 }

@@ -137,13 +137,13 @@ pub(super) struct UsageMeter {
 }
 
 impl UsageMeter {
-    pub fn record_thinking_tokens(&mut self, event: &Value) {
+    pub(crate) fn record_thinking_tokens(&mut self, event: &Value) {
         self.estimated_thinking_tokens =
             self.estimated_thinking_tokens.saturating_add(parse_token_count(&event["estimated_tokens_delta"]));
     }
 
     /// Counts the usage that grok prints after each request.
-    pub fn record_request(&mut self, event: &Value) {
+    pub(crate) fn record_request(&mut self, event: &Value) {
         if let Some(usage) = self.usage_with_reasoning(event) {
             self.spent.unpriced_usage = Some(self.spent.unpriced_usage.unwrap_or_default().plus_tokens(usage));
         }
@@ -164,7 +164,7 @@ impl UsageMeter {
     }
 
     /// Counts the tokens of a streamed message. If the message has been seen before, only its new output counts.
-    pub fn record_message(&mut self, message: &Value) {
+    pub(crate) fn record_message(&mut self, message: &Value) {
         let Some(usage) = TokenUsage::from_event(message) else { return };
         let id = message["id"].as_str();
         let position = self.recent_messages.iter().position(|(known, _)| Some(known.as_str()) == id);

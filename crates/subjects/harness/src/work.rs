@@ -215,7 +215,7 @@ impl WorkEvidence {
     }
 
     /// Records an error that Codex's tool router has logged on stderr.
-    pub fn record_router_error(&mut self, error: &str) {
+    pub(crate) fn record_router_error(&mut self, error: &str) {
         if let Some((command, reason)) = activity::parse_codex_refusal(error) {
             return self.record_refusal(command, reason);
         }
@@ -336,7 +336,7 @@ impl WorkEvidence {
     }
 
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
-    pub fn find_shortfall(&self, format: EventFormat) -> Option<WorkShortfall<'_>> {
+    pub(crate) fn find_shortfall(&self, format: EventFormat) -> Option<WorkShortfall<'_>> {
         let Self { tools, result, .. } = self;
         if result.model_not_run && self.model_events == 0 {
             return Some(WorkShortfall::ModelNotRun(&self.answer));

@@ -59,7 +59,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::rate::LogThrottle;
 
 /// Time between file checks. It equals the agents' sampling interval.
-pub const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum time between checks for whether k3s has started or exited.
 const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for one check of k3s's files, and for one query of the systemd journal.

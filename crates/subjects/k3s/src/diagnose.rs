@@ -49,7 +49,7 @@ pub enum AssumedState {
 
 impl AssumedState {
     /// Describes the probe results that are assumed for this state, because a log contains none.
-    pub const fn assumption_text(self, role: NodeRole) -> &'static str {
+    pub(crate) const fn assumption_text(self, role: NodeRole) -> &'static str {
         match (self, role) {
             (Self::Starting, _) => "k3s has been starting for an hour, with no API server or kubelet yet",
             (Self::Running, _) => "k3s passes its health checks, and the node is Ready",

@@ -26,8 +26,8 @@ pub mod settings;
 
 pub use collector::certificates::{Certificate, certificate_expiries};
 pub use collector::files::{FileFacts, K3sFileChecker, Mount, is_key_or_certificate};
+pub use probes::K3sObserver;
 pub use probes::listener::read_listener_uids;
 pub use probes::request::{probe_over, ready_condition};
 pub use probes::sample::{Probe, ProbeError, Sample};
-pub use probes::{K3sObserver, UnitRun};
 pub use settings::{ApiCredential, K3sSettings, NodeRole, SettingsError};

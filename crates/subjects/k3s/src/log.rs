@@ -36,7 +36,7 @@ use std::time::Duration;
 use tunnels::{FailingTunnel, TunnelLog};
 
 /// How long k3s must stay healthy before earlier failures are forgotten.
-pub const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
+pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of distinct errors that are kept.
 const MAX_ERRORS: usize = 96;
 /// Maximum bytes of a line that are examined.
@@ -319,7 +319,7 @@ impl ErrorTally {
 
     /// The line that explains an exit, with secrets masked: a fatal line that little output follows, or else a single
     /// recent shutdown request. [`crate::log::fatal`] gives the reasons for these rules.
-    pub fn fatal_line(&self) -> Option<String> {
+    pub(crate) fn fatal_line(&self) -> Option<String> {
         let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_near_end(MAX_RECORDS_AFTER_FATAL, MAX_EXIT_DELAY));
         let shutdown = self
             .shutdown

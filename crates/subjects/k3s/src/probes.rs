@@ -79,7 +79,7 @@ pub(crate) const COLLECTOR_WAIT: Duration = crate::collector::report::FRESH;
 
 /// The current invocation of the k3s unit, according to systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnitRun {
+pub(crate) struct UnitRun {
     pub run: Incarnation,
     /// How long k3s has been starting or running; `None` if it is doing neither.
     pub age: Option<Duration>,

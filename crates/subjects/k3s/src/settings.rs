@@ -159,7 +159,7 @@ impl K3sSettings {
     }
 
     /// Parses `https://127.0.0.1:6443`. Host names are refused, because DNS could be down with the cluster.
-    pub fn parse_address(text: &str) -> Result<SocketAddr, SettingsError> {
+    pub(crate) fn parse_address(text: &str) -> Result<SocketAddr, SettingsError> {
         let invalid = || SettingsError::Address(text.chars().take(80).collect());
         let rest = text.strip_prefix("https://").ok_or_else(invalid)?;
         let address = rest.strip_suffix('/').unwrap_or(rest);
@@ -167,7 +167,7 @@ impl K3sSettings {
     }
 
     /// The longest time that a sample can take.
-    pub fn longest_look(&self) -> Duration {
+    pub(crate) fn longest_look(&self) -> Duration {
         // `FILES_WAIT` counts twice, because a sample reads the files again if the collector's report lags.
         Self::FILES_WAIT * 2 + self.shared_connection_wait() + self.readyz_timeout()
     }

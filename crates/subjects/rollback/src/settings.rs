@@ -44,4 +44,4 @@ pub use document::SettingsFormat;
 pub use keeper::SettingsKeeper;
 pub use restore::restore_settings;
 pub use rules::RuleFiles;
-pub use trial::SettingsFingerprint;
+pub(crate) use trial::SettingsFingerprint;

@@ -119,14 +119,14 @@ pub(super) struct FileTree {
 
 impl FileTree {
     /// Lists the files at `root`, one of the paths that make up an installed CLI. Credential files are skipped.
-    pub fn scan_installed(root: &Path) -> Result<Self, RollbackError> {
+    pub(crate) fn scan_installed(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self { skips_credentials: true, ..Self::default() };
         tree.add(root, Path::new(""))?;
         Ok(tree)
     }
 
     /// Lists every file of a saved copy. Unlike `scan_installed`, this does not skip credential files.
-    pub fn scan_copy(root: &Path) -> Result<Self, RollbackError> {
+    pub(crate) fn scan_copy(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self::default();
         tree.add(root, Path::new(""))?;
         Ok(tree)
@@ -177,7 +177,7 @@ impl FileTree {
         Ok(())
     }
 
-    pub fn add_link_if_absent(&mut self, name: &Path, destination: PathBuf) {
+    pub(crate) fn add_link_if_absent(&mut self, name: &Path, destination: PathBuf) {
         self.add_parents(name);
         self.entries.entry(name.to_owned()).or_insert(TreeEntry::Link(destination));
     }
@@ -190,7 +190,7 @@ impl FileTree {
 
     /// Marks the entries that the CLI rewrites in each run, so that they no longer change the tree's fingerprint,
     /// identity and stamp. A program or a `package.json` tells releases apart, so its content still counts.
-    pub fn mark_rewritten(&mut self, is_rewritten: impl Fn(&Path) -> bool) {
+    pub(crate) fn mark_rewritten(&mut self, is_rewritten: impl Fn(&Path) -> bool) {
         for (name, entry) in self.entries.iter().filter(|(name, _)| is_rewritten(name)) {
             let content = match entry {
                 TreeEntry::Link(_) => continue,
@@ -212,7 +212,7 @@ impl FileTree {
     }
 
     /// Every name, with a number that changes whenever its entry is written.
-    pub fn write_stamps(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
+    pub(crate) fn write_stamps(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         self.entries.iter().map(move |(name, entry)| (name, hasher.hash_one((name, entry.identity()))))
     }
@@ -252,13 +252,13 @@ impl FileTree {
     }
 
     /// A hash of names, file modes and sizes.
-    pub fn outline_hash(&self) -> Result<String, RollbackError> {
+    pub(crate) fn outline_hash(&self) -> Result<String, RollbackError> {
         Self::hash_entries(self.entries.iter(), HashScope::Outline)
     }
 
     /// Whether both trees have the same files, apart from rewritten ones. Files are read only if the names, modes and
     /// sizes agree, and only up to the first difference.
-    pub fn has_same_files(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_files(&self, other: &Self) -> bool {
         let our_outline = Self::hash_entries(self.compared_entries(), HashScope::Outline).ok();
         let their_outline = Self::hash_entries(other.compared_entries(), HashScope::Outline).ok();
         if our_outline != their_outline {

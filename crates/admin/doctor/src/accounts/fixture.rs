@@ -4,7 +4,7 @@ use super::{DaemonRole, DaemonUsers};
 use zeta_bft_core::protocol::types::PersonaId;
 
 /// Root and the three test users, in the format of `/etc/passwd`.
-pub const PASSWD: &str = "root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\nzeta-otto:x:902:902\n";
+pub(crate) const PASSWD: &str = "root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\nzeta-otto:x:902:902\n";
 
 pub fn cast() -> DaemonUsers {
     let otto = PersonaId::new("otto").unwrap();

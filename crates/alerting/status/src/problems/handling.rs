@@ -93,7 +93,7 @@ impl Problem {
 
 impl Attention {
     /// The attention that a problem needs, unless its source knows better.
-    pub const fn default_for(kind: ProblemKind, severity: Severity) -> Self {
+    pub(crate) const fn default_for(kind: ProblemKind, severity: Severity) -> Self {
         match (kind, severity) {
             (
                 ProblemKind::Hold

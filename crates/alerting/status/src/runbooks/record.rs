@@ -126,7 +126,7 @@ impl RunbookRecord {
 
     /// The action and the outcome to show as the subject's last repair. `None` for events that are not repairs, such as
     /// a question to the models.
-    pub fn repair_and_outcome(&self) -> Option<(String, &'static str)> {
+    pub(crate) fn repair_and_outcome(&self) -> Option<(String, &'static str)> {
         let name = self.name.as_ref()?;
         let outcome = self.receipt.outcome.map_or("started", |outcome| outcome.as_str());
         match self.event {

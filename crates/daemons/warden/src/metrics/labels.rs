@@ -16,7 +16,7 @@ macro_rules! names {
 }
 
 /// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
-pub const REFUSAL_LABELS: &[&str] = &names!(Refusal);
+pub(crate) const REFUSAL_LABELS: &[&str] = &names!(Refusal);
 
 /// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
 pub const PAGE_CAUSE_LABELS: &[&str] = &names!(PageCause);

@@ -29,7 +29,7 @@ pub(crate) struct RulesCheck {
 
 impl RulesCheck {
     /// Records the CLI's release. A new one validates the settings again, because it may load them differently.
-    pub fn set_program(&mut self, program: Option<String>) {
+    pub(crate) fn set_program(&mut self, program: Option<String>) {
         if program != self.program_fingerprint {
             self.program_fingerprint = program;
             self.validated_stamp = None;
@@ -38,7 +38,7 @@ impl RulesCheck {
 
     /// Reads the settings files, and tells `keeper` which of them the CLI ignores. Returns true if a run of the model
     /// is needed to show whether the CLI loads them.
-    pub async fn reload_and_validate(
+    pub(crate) async fn reload_and_validate(
         &mut self,
         settings: &PersonaSettings,
         runner: &CommandRunner<'_>,
@@ -94,7 +94,7 @@ impl RulesCheck {
 
     /// Records the rule errors that a tick printed. A failed tick does not clear an earlier load error, because it may
     /// have ended before it loaded the rules.
-    pub fn record_tick_errors(&mut self, errors: &RuleErrors, is_good: bool, runner: &CommandRunner<'_>) {
+    pub(crate) fn record_tick_errors(&mut self, errors: &RuleErrors, is_good: bool, runner: &CommandRunner<'_>) {
         let mask = |line: &String| own_secrets::mask(line, runner.env);
         if is_good || errors.load_error.is_some() {
             self.tick_error = errors.load_error.as_ref().map(mask);
@@ -117,7 +117,7 @@ impl RulesCheck {
     }
 
     /// Whether the persona's files have deny rules, and root's have none.
-    pub const fn has_only_own_deny_rules(&self) -> bool {
+    pub(crate) const fn has_only_own_deny_rules(&self) -> bool {
         self.files.only_persona_has_deny_rules
     }
 }

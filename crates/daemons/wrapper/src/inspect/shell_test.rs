@@ -22,7 +22,7 @@ pub(crate) struct ShellTest {
 impl ShellTest {
     /// Tests the shell after a tick in which a command failed or its start-up files changed, unless a command has shown
     /// that it works. Returns how the test failed.
-    pub async fn run_if_needed(
+    pub(crate) async fn run_if_needed(
         &mut self,
         cli: Option<Harness>,
         tools: ToolUse,

@@ -130,7 +130,7 @@ impl SilenceWatch {
     }
 
     /// Marks the start-up as done. It was prompt unless it had already been found late.
-    pub fn record_first_event(&self) {
+    pub(crate) fn record_first_event(&self) {
         self.startup.send_modify(|start| *start = StartupState::Done { is_prompt: start.is_prompt().unwrap_or(true) });
     }
 }

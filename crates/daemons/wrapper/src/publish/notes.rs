@@ -52,7 +52,7 @@ impl NotesFile {
 
     /// Notes when the running tick's `silence` becomes long, or ends. `time_left` is the time until the tick's limit.
     /// Returns whether the notes have changed.
-    pub fn record_silence(&mut self, silence: Duration, time_left: Duration) -> bool {
+    pub(crate) fn record_silence(&mut self, silence: Duration, time_left: Duration) -> bool {
         let is_long = silence >= NO_OUTPUT_AFTER;
         if is_long == self.no_output.is_some() {
             return false;
@@ -69,7 +69,7 @@ impl NotesFile {
     }
 
     /// Counts a tick towards the failure rate of recent ticks. A skipped tick has no verdict.
-    pub fn count_tick(&mut self, verdict: Option<&TickVerdict>) {
+    pub(crate) fn count_tick(&mut self, verdict: Option<&TickVerdict>) {
         match verdict {
             None => self.recent_ticks.record_skip(),
             Some(verdict) if verdict.classification.fault.is_none() => self.recent_ticks.record_success(),

@@ -34,7 +34,7 @@ pub(crate) struct CostTracker {
 impl CostTracker {
     /// Adds what is left of today's cost limit to a preset's command, if its CLI takes a budget. Returns that budget in
     /// millionths of a dollar.
-    pub async fn add_budget(&mut self, job: &mut TickJob) -> Option<u64> {
+    pub(crate) async fn add_budget(&mut self, job: &mut TickJob) -> Option<u64> {
         let budget_micros = job.cost_left_micros?;
         if !job.is_preset {
             return None;
@@ -73,7 +73,12 @@ impl CostTracker {
     }
 
     /// Sets the tick's own usage and its charge. A tick that ended at its `budget_micros` has not failed.
-    pub async fn account_for_tick(&mut self, job: &TickJob, budget_micros: Option<u64>, finished: &mut FinishedTick) {
+    pub(crate) async fn account_for_tick(
+        &mut self,
+        job: &TickJob,
+        budget_micros: Option<u64>,
+        finished: &mut FinishedTick,
+    ) {
         let spent = RunSpending::from_capture(&finished.run.capture);
         let ends_at_budget = budget_micros.is_some_and(|budget_micros| spent.was_stopped_by_budget(budget_micros));
         let own_spending = self.spent_by_this_run(job, spent).await;
@@ -94,7 +99,7 @@ impl CostTracker {
     }
 
     /// What a run that the wrapper's stop has interrupted counts towards the limits.
-    pub async fn account_for_interrupted_run(&mut self, job: &TickJob, spent: RunSpending) -> UsageCounts {
+    pub(crate) async fn account_for_interrupted_run(&mut self, job: &TickJob, spent: RunSpending) -> UsageCounts {
         let own_spending = self.spent_by_this_run(job, spent).await;
         // Pass no budget. A run of unknown cost is charged half of its budget, and a restart must not cost that much.
         UsageCounts::from_run(own_spending.usage(), self.charge_micros(job, &own_spending, None).await)

@@ -25,7 +25,7 @@ impl TickBackoff {
 
     /// How long to wait before the next tick. After an environment fault, the wait lasts until the vendor's reset time
     /// if that is known, and otherwise doubles. `random` supplies the jitter, and must be uniformly distributed.
-    pub fn next_wait(&mut self, last_tick: TickClassification, since_epoch: Duration, random: u32) -> Duration {
+    pub(crate) fn next_wait(&mut self, last_tick: TickClassification, since_epoch: Duration, random: u32) -> Duration {
         // Backing off saves requests and money. It does not help a node that lacks disk space or memory, and a tick may
         // even free those.
         let lacks_resource = matches!(last_tick.reason, Reason::DiskFull | Reason::OutOfMemory);

@@ -31,7 +31,7 @@ impl DiskBlocks {
     }
 
     /// Ends each block whose file system has enough free space again, or is gone.
-    pub async fn end_resolved_blocks(&mut self) {
+    pub(crate) async fn end_resolved_blocks(&mut self) {
         let blocks = self.by_persona.clone().into_iter();
         let keep_lasting = || blocks.filter(|(_, runaway)| lacks_free_space(runaway)).collect();
         if let Ok(lasting) = tokio::task::spawn_blocking(keep_lasting).await {

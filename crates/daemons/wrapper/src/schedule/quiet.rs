@@ -64,13 +64,13 @@ impl CliIdentity {
 
 impl QuietState {
     /// Whether the time, a failed tick, the node's problems or a guard post call for a run of the model.
-    pub fn is_run_due(&mut self, job: &TickJob, overview: Option<&NodeOverview>) -> bool {
+    pub(crate) fn is_run_due(&mut self, job: &TickJob, overview: Option<&NodeOverview>) -> bool {
         let Some(interval) = job.reporting.quiet_interval else { return true };
         let schedule = self.schedules.entry(job.persona.clone()).or_default();
         schedule.is_due(clock::now(), interval, &ProblemSet::from_overview(overview)) || job.needs_result
     }
 
-    pub fn has_failed_question(&self) -> bool {
+    pub(crate) fn has_failed_question(&self) -> bool {
         self.question_has_failed.load(Ordering::Relaxed)
     }
 
@@ -82,14 +82,14 @@ impl QuietState {
     }
 
     /// Makes the persona's tick due until one has finished.
-    pub fn demand_tick(&mut self, persona: &PersonaId) {
+    pub(crate) fn demand_tick(&mut self, persona: &PersonaId) {
         if let Some(schedule) = self.schedules.get_mut(persona) {
             schedule.demand_tick();
         }
     }
 
     /// Records the CLI with which a tick of the wrapper's own persona begins.
-    pub async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) {
+    pub(crate) async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) {
         let cli = Some(CliIdentity::read(job, keeper).await);
         if self.tested_cli != cli {
             self.version = None;
@@ -102,13 +102,13 @@ impl QuietState {
     }
 
     /// Notes that the model has run, which shows more than the checks would.
-    pub fn postpone_recheck(&mut self, now: Timestamp) {
+    pub(crate) fn postpone_recheck(&mut self, now: Timestamp) {
         self.rechecked_at = now;
     }
 
     /// Once per [`RECHECK_INTERVAL`], forgets the CLI's answers, because they can change while its files stay the same.
     /// Returns whether it did.
-    pub fn expire_cli_answers(&mut self, now: Timestamp) -> bool {
+    pub(crate) fn expire_cli_answers(&mut self, now: Timestamp) -> bool {
         let has_expired = now.saturating_since(self.rechecked_at) >= RECHECK_INTERVAL;
         if has_expired {
             self.rechecked_at = now;
@@ -118,7 +118,7 @@ impl QuietState {
     }
 
     /// Whether the CLI, its settings or its probe's answer have changed. `None` if the job is stopped first.
-    pub async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
+    pub(crate) async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
         if self.tested_cli != Some(CliIdentity::read(job, keeper).await) {
             return Some(true);
         }

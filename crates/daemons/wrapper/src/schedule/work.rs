@@ -105,7 +105,7 @@ impl WorkTracker {
 
     /// Returns whether this tick should run the model: no daily limit is reached, and there is work. If so, counts it
     /// towards the daily limit. `None` if the wrapper is stopped first.
-    pub async fn admit_tick(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
+    pub(crate) async fn admit_tick(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
         self.is_quiet = false;
         let today = today_utc();
         if self.state.day != today {
@@ -157,7 +157,7 @@ impl WorkTracker {
 
     /// Records a tick that `quiet_interval` skips. If the persona is stalled or its `progress` command has failed, that
     /// command runs again, because either can end without a tick. Returns `None` if the wrapper is stopped first.
-    pub async fn record_quiet_tick(&mut self, runner: &CommandRunner<'_>) -> Option<()> {
+    pub(crate) async fn record_quiet_tick(&mut self, runner: &CommandRunner<'_>) -> Option<()> {
         self.is_quiet = true;
         self.idle = None;
         if self.stall().is_some() || self.progress_error.is_some() {
@@ -266,7 +266,7 @@ impl WorkTracker {
 
     /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled, meaning
     /// that its ticks succeed but make no progress.
-    pub fn wait_factor(&self) -> u32 {
+    pub(crate) fn wait_factor(&self) -> u32 {
         let has_run_successfully = !self.state.last_tick_failed && self.idle.is_none() && !self.is_quiet;
         match self.ticks_past_stall_threshold() {
             Some(ticks) if has_run_successfully => 1 << ticks.saturating_add(1).min(MAX_DOUBLINGS),
@@ -275,7 +275,7 @@ impl WorkTracker {
     }
 
     /// The text that tells a stalled persona's model to make progress.
-    pub fn stall_notice(&self) -> Option<String> {
+    pub(crate) fn stall_notice(&self) -> Option<String> {
         let ticks = self.stall()?.ticks;
         let command = self.settings.progress.as_ref()?.command.join(" ");
         Some(format!(

@@ -13,7 +13,7 @@ use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Answers each challenge at once, and reconnects whenever the stream ends. Never returns.
-pub async fn keep_answering(warden_socket: PathBuf) {
+pub(crate) async fn keep_answering(warden_socket: PathBuf) {
     let mut backoff = JitteredBackoff::new();
     loop {
         let began = zeta_bft_host::clock::now();

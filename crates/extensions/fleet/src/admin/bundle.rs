@@ -64,7 +64,7 @@ pub(super) fn read_enrolment(
 
 /// Writes the `authority` directory, and for each node the bundle of files that it needs to join the fleet. Existing
 /// keys are kept, certificates are renewed, and the node list gets a new serial number.
-pub fn write_fleet_directory(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, SetupError> {
+pub(crate) fn write_fleet_directory(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, SetupError> {
     let authority = open_authority(directory, plan)?;
     for node in plan.nodes.keys() {
         let bundle = bundle_directory(directory, node);

@@ -103,7 +103,7 @@ impl FleetPlan {
 
     /// Builds the plan for `fleet init`: the one in `directory`, or a new one, with `changes` applied. Nothing is
     /// written.
-    pub fn for_init(directory: &Path, changes: &InitOptions) -> Result<Self, SetupError> {
+    pub(crate) fn for_init(directory: &Path, changes: &InitOptions) -> Result<Self, SetupError> {
         let earlier = if plan_file(directory).exists() { Some(Self::read(directory)?) } else { None };
         Self::from_options(earlier, changes).map_err(SetupError::Invalid)
     }

@@ -29,7 +29,7 @@ const PUTS_PER_TRANSACTION: usize = 64;
 const NODE_LIST_PATH: &str = "authority/nodes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SwitchName {
+pub(crate) enum SwitchName {
     Hold,
     Breaker,
 }
@@ -58,7 +58,7 @@ pub struct SharedFleetState {
 
 /// The node list and certificate published for one node, not yet verified.
 #[derive(Debug, Default)]
-pub struct PublishedUpdates {
+pub(crate) struct PublishedUpdates {
     pub list: Option<Vec<u8>>,
     pub certificate: Option<Vec<u8>>,
 }
@@ -128,7 +128,7 @@ impl FleetStore {
     }
 
     /// Reads the signed node list and `node`'s client certificate, without verifying them.
-    pub async fn read_updates(&mut self, node: &str) -> Result<PublishedUpdates, EtcdError> {
+    pub(crate) async fn read_updates(&mut self, node: &str) -> Result<PublishedUpdates, EtcdError> {
         let list = self.full_key(NODE_LIST_PATH);
         let mut updates = PublishedUpdates::default();
         let ops = vec![get(&list), get(&self.certificate_key(node))];
@@ -140,14 +140,18 @@ impl FleetStore {
     }
 
     /// Reads the signed node list without verifying the signature.
-    pub async fn read_node_list(&mut self) -> Result<Option<Vec<u8>>, EtcdError> {
+    pub(crate) async fn read_node_list(&mut self) -> Result<Option<Vec<u8>>, EtcdError> {
         let response = self.client.run_transaction(vec![get(&self.full_key(NODE_LIST_PATH))]).await?;
         Ok(entries(response).next().map(|entry| entry.value))
     }
 
     /// Writes the nodes' certificates to etcd, and then the fleet's node list. The list goes last, so that a node that
     /// sees the new list also sees its new certificate.
-    pub async fn publish_node_list(&mut self, list: &str, certificates: &[(String, String)]) -> Result<(), EtcdError> {
+    pub(crate) async fn publish_node_list(
+        &mut self,
+        list: &str,
+        certificates: &[(String, String)],
+    ) -> Result<(), EtcdError> {
         for chunk in certificates.chunks(PUTS_PER_TRANSACTION) {
             let ops = chunk.iter().map(|(node, pem)| put(&self.certificate_key(node), pem.clone().into())).collect();
             self.client.run_transaction(ops).await?;
@@ -156,14 +160,14 @@ impl FleetStore {
     }
 
     /// Deletes the status of a node that has left the fleet.
-    pub async fn delete_status(&mut self, node: &str) -> Result<(), EtcdError> {
+    pub(crate) async fn delete_status(&mut self, node: &str) -> Result<(), EtcdError> {
         self.client.run_transaction(vec![delete(&self.full_key(&format!("status/{node}")))]).await.map(drop)
     }
 
     /// Takes a repair slot, the fleet's permission to restart k3s. Returns `false` if the slot, the fleet-wide hold or
     /// the circuit breaker has changed in etcd since `seen` was read. `replaces` is the slot's expected content, or
     /// `None` if the slot must be free.
-    pub async fn take_slot(
+    pub(crate) async fn take_slot(
         &mut self,
         slot: SlotId,
         replaces: Option<&HeldSlot>,
@@ -182,7 +186,11 @@ impl FleetStore {
 
     /// Frees a repair slot, unless its etcd entry has changed since `held` was read. For `zeta-bft fleet unlock`, the
     /// same transaction stores `unlock`, which tells the former holder not to take the slot again.
-    pub async fn release_slot(&mut self, held: &HeldSlot, unlock: Option<&UnlockRecord>) -> Result<bool, EtcdError> {
+    pub(crate) async fn release_slot(
+        &mut self,
+        held: &HeldSlot,
+        unlock: Option<&UnlockRecord>,
+    ) -> Result<bool, EtcdError> {
         let mut ops = vec![delete(&self.slot_key(held.slot))];
         if let Some(unlock) = unlock {
             ops.push(put(&self.full_key(&format!("records/unlocked/{}", unlock.claim.node)), to_json(unlock)));
@@ -199,7 +207,7 @@ impl FleetStore {
     /// Writes a fleet-wide switch (the hold or the circuit breaker). Returns false, and writes nothing, if it has
     /// changed since it was read as `seen`. The same transaction stores `acknowledged`: the node failures that must no
     /// longer trip the breaker.
-    pub async fn write_switch(
+    pub(crate) async fn write_switch(
         &mut self,
         name: SwitchName,
         seen: &StoredSwitch,
@@ -215,14 +223,14 @@ impl FleetStore {
     }
 
     /// The k3s failures that the operator acknowledged with the latest `fleet resume`.
-    pub async fn read_acknowledged_failures(&mut self) -> Result<FailingNodes, EtcdError> {
+    pub(crate) async fn read_acknowledged_failures(&mut self) -> Result<FailingNodes, EtcdError> {
         let response = self.client.run_transaction(vec![get(&self.full_key("records/acknowledged"))]).await?;
         Ok(entries(response).find_map(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default())
     }
 
     /// The latest `fleet unlock` record of each node. The operator runs that command to free a node's repair slot (its
     /// turn to restart k3s).
-    pub async fn read_unlocks(&mut self) -> Result<Vec<UnlockRecord>, EtcdError> {
+    pub(crate) async fn read_unlocks(&mut self) -> Result<Vec<UnlockRecord>, EtcdError> {
         let mut unlocks = Vec::new();
         self.scan("records/unlocked/", |_, value| unlocks.extend(serde_json::from_slice::<UnlockRecord>(value).ok()))
             .await?;
@@ -236,7 +244,7 @@ impl FleetStore {
     }
 
     /// Reads all node statuses and summarises those with a valid signature.
-    pub async fn survey_nodes(&mut self, enrolment: &Enrolment) -> Result<FleetSurvey, EtcdError> {
+    pub(crate) async fn survey_nodes(&mut self, enrolment: &Enrolment) -> Result<FleetSurvey, EtcdError> {
         let mut survey = FleetSurvey::new(enrolment);
         let cluster = self.cluster.clone();
         let add = |node: &str, value: &[u8]| {

@@ -81,7 +81,7 @@ impl<B: Backend> FactsObserver<B> {
     }
 
     /// Waits until a unit or the warden's view changes.
-    pub async fn wait_for_change(&mut self) {
+    pub(crate) async fn wait_for_change(&mut self) {
         tokio::select! {
             Ok(()) = self.units.changed() => {}
             Ok(()) = self.announcements.changed(), if !self.is_report_outdated => self.is_report_outdated = true,
@@ -105,7 +105,7 @@ impl<B: Backend> FactsObserver<B> {
     }
 
     /// The warden's latest status report, or `None` if the warden is not answering.
-    pub fn warden_view(&self) -> Option<Arc<QuorumView>> {
+    pub(crate) fn warden_view(&self) -> Option<Arc<QuorumView>> {
         self.report.as_ref().map(|(view, _)| Arc::clone(view))
     }
 
@@ -115,13 +115,13 @@ impl<B: Backend> FactsObserver<B> {
 
     /// Whether a newly started guard post is still waiting for the warden's first report. It waits because the warden
     /// may know of a hold that the posts' shared state file does not show yet.
-    pub fn awaits_first_report(&self) -> bool {
+    pub(crate) fn awaits_first_report(&self) -> bool {
         self.unanswered_since.is_some_and(|since| clock::now().saturating_since(since) < FIRST_REPORT_LIMIT)
     }
 
     /// Gathers the facts that the scheduler needs. The warden's last answer is reused if it is younger than `max_age`,
     /// or if nothing suggests that it has changed. A `max_age` of zero always waits for an answer.
-    pub async fn gather_facts(&mut self, max_age: Duration) -> SchedulerFacts {
+    pub(crate) async fn gather_facts(&mut self, max_age: Duration) -> SchedulerFacts {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
             self.refresh_frozen().await;
         }

@@ -49,7 +49,7 @@ impl SharedStateAccess {
     }
 
     /// The time by which a tick that is reserved now must have started.
-    pub fn start_deadline(&self) -> BootDeadline {
+    pub(crate) fn start_deadline(&self) -> BootDeadline {
         BootDeadline { boot: self.boot_id.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
     }
 

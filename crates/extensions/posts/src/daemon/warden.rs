@@ -30,7 +30,7 @@ impl WardenViewQuery {
     }
 
     /// Sends a query, unless one is pending. Returns whether it sent one.
-    pub fn start_unless_pending(&mut self, paths: &Paths) -> bool {
+    pub(crate) fn start_unless_pending(&mut self, paths: &Paths) -> bool {
         if self.is_pending() {
             return false;
         }
@@ -52,7 +52,7 @@ impl WardenViewQuery {
     }
 
     /// Waits up to `limit` for the view. Also returns when it was requested, in Unix milliseconds.
-    pub async fn await_answer(&mut self, limit: Duration) -> Option<(QuorumView, u64)> {
+    pub(crate) async fn await_answer(&mut self, limit: Duration) -> Option<(QuorumView, u64)> {
         let finished = timeout(limit, self.running.join_next()).await.ok()??;
         let (client, view) = finished.ok()??;
         // Keep the client only if the warden answered, so that the next query replaces a broken connection.

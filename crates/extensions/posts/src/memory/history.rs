@@ -39,7 +39,7 @@ pub struct MemoryVersion {
 }
 
 #[derive(Clone, Debug)]
-pub struct MemoryHistory {
+pub(crate) struct MemoryHistory {
     dir: PathBuf,
 }
 
@@ -49,7 +49,7 @@ impl MemoryHistory {
     }
 
     /// The numbers of the stored versions, oldest first.
-    pub fn version_numbers(&self) -> io::Result<Vec<u64>> {
+    pub(crate) fn version_numbers(&self) -> io::Result<Vec<u64>> {
         self.numbers_with_suffix(".json")
     }
 
@@ -58,7 +58,7 @@ impl MemoryHistory {
     }
 
     /// The latest version that is not damaged.
-    pub fn read_latest(&self) -> io::Result<MemoryVersion> {
+    pub(crate) fn read_latest(&self) -> io::Result<MemoryVersion> {
         self.latest_among(&self.version_numbers()?)
     }
 

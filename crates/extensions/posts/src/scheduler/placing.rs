@@ -47,7 +47,7 @@ pub(super) enum TickBlocker {
 
 impl TickBlocker {
     /// Whether a spare persona should take over the post while the post's usual persona is blocked.
-    pub fn lets_reserve_take_post(&self) -> bool {
+    pub(crate) fn lets_reserve_take_post(&self) -> bool {
         matches!(self, Self::Paused(PauseReason::Held | PauseReason::Stopped) | Self::DailyLimit | Self::NoVendor)
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn connect_for_reads() -> Result<Connection, BusError> {
 }
 
 /// A proxy for the bus daemon.
-pub async fn bus_proxy(connection: &Connection) -> zbus::Result<DBusProxy<'static>> {
+pub(crate) async fn bus_proxy(connection: &Connection) -> zbus::Result<DBusProxy<'static>> {
     DBusProxy::builder(connection).cache_properties(CacheProperties::No).build().await
 }
 

@@ -97,7 +97,7 @@ impl<K: Ord + Clone> ClientLimits<K> {
 /// Connection limits for a Unix socket. All users outside the committee share one small, separate pool, because one
 /// person can control thousands of uids (subuid(5)).
 #[derive(Debug)]
-pub struct UnixSocketLimits {
+pub(crate) struct UnixSocketLimits {
     committee_uids: BTreeSet<u32>,
     committee: Arc<ClientLimits<u32>>,
     outsiders: Arc<ClientLimits<u32>>,
@@ -145,7 +145,7 @@ const RESERVED_FDS: u64 = 8;
 /// Whether `RESERVED_FDS` file descriptors are still free after accepting a connection. Repairs need them to reach
 /// /proc, systemd and the executor. The kernel assigns the lowest free number, so the fd number of `accepted` serves as
 /// an estimate of how many are open.
-pub fn has_spare_descriptors(accepted: &impl AsRawFd) -> bool {
+pub(crate) fn has_spare_descriptors(accepted: &impl AsRawFd) -> bool {
     let number = u64::try_from(accepted.as_raw_fd()).unwrap_or(0);
     getrlimit(Resource::Nofile).current.is_none_or(|limit| number + RESERVED_FDS < limit)
 }
@@ -161,7 +161,7 @@ pub struct ConnectionSlot<K: Ord> {
 impl<K: Ord> ConnectionSlot<K> {
     /// Takes a permit for one more concurrent call. `None` if this client, over all its connections, or all clients
     /// together have reached their limit.
-    pub fn begin_call(self: &Arc<Self>) -> Option<CallPermit<K>> {
+    pub(crate) fn begin_call(self: &Arc<Self>) -> Option<CallPermit<K>> {
         let client_permit = Arc::clone(&self.calls).try_acquire_owned().ok()?;
         let total_permit = Arc::clone(&self.limits.calls).try_acquire_owned().ok()?;
         Some(CallPermit { _permits: [client_permit, total_permit], _slot: Arc::clone(self) })
@@ -171,7 +171,7 @@ impl<K: Ord> ConnectionSlot<K> {
 /// A call in progress. It keeps its connection counted even after the client disconnects, so that the client cannot
 /// reset its number of open calls by reconnecting.
 #[derive(Debug)]
-pub struct CallPermit<K: Ord> {
+pub(crate) struct CallPermit<K: Ord> {
     _permits: [OwnedSemaphorePermit; 2],
     _slot: Arc<ConnectionSlot<K>>,
 }

@@ -37,7 +37,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 
 /// The ALPN name of HTTP/2.
 const ALPN: &[u8] = b"h2";
-pub const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
 /// Maximum concurrent handshakes.
 pub const MAX_HANDSHAKES: usize = 64;
 /// How often the TLS files are checked for changes.

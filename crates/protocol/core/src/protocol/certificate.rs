@@ -147,7 +147,7 @@ impl CheckedCertificate {
 }
 
 /// The vendor of the persona whose wrapper or agent is `subject`; `None` for any other subject.
-pub fn persona_subject_vendor<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
+pub(crate) fn persona_subject_vendor<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
     let name = subject.as_str().strip_suffix("/agent").unwrap_or(subject.as_str());
     let persona = PersonaId::new(name).ok()?;
     roster.member(&persona).map(|member| &member.vendor)

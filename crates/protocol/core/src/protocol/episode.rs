@@ -73,16 +73,7 @@ pub struct RunningAction {
     pub output: Option<String>,
 }
 
-impl RunningAction {
-    /// The sequence number of the journal record that must reach the disk before the action continues. If the action is
-    /// not waiting, this is the last record that it waited for.
-    pub const fn waits_for(&self) -> u64 {
-        match self.phase {
-            ActionPhase::Closing { record, .. } => record,
-            ActionPhase::Intending | ActionPhase::Rereading | ActionPhase::Executing => self.intent,
-        }
-    }
-}
+impl RunningAction {}
 
 /// A fault that a quorum has confirmed and that is waiting to be repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -261,7 +252,7 @@ pub struct ReportedVerdict {
 /// A request for the operator's approval. An approval that names this episode applies only to this fault class and
 /// step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct RequestedApproval {
+pub(crate) struct RequestedApproval {
     /// The episode ID that the operator must pass to `zeta-bft approve`.
     pub episode: EpisodeId,
     pub class: FaultClass,
@@ -281,7 +272,7 @@ pub struct GrantedApproval {
 
 /// Why no repair followed although a quorum voted for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoRepairCause {
+pub(crate) enum NoRepairCause {
     /// The subject answered the warden's challenge.
     Answer,
     /// The repair was aborted before it changed anything.
@@ -290,17 +281,13 @@ pub enum NoRepairCause {
 
 /// The record of a subject that is reported down without a repair.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AccusationRecord {
+pub(crate) struct AccusationRecord {
     /// Whether the subject answered the warden's challenge. If it did and a quorum then reports it up, the subject was
     /// only slow and this record is dropped.
     pub answered: bool,
     /// Why the last quorum led to no repair, when that happened, and how many quorums in a row ended for the same
     /// reason.
     pub fruitless: Option<(NoRepairCause, Timestamp, u32)>,
-    /// Unused. The alerter measures how long a subject is reported down.
-    pub lasted: Duration,
-    /// Unused, like `lasted`.
-    pub at_once: Duration,
     /// When the subject was last reported down.
     pub until: Timestamp,
 }

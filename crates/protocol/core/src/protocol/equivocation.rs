@@ -19,7 +19,7 @@ use super::signing::{Domain, VerifyingKey};
 use super::statement::{Codec, Envelope, EquivocationProof, Head, Header, Heartbeat, OpenError, Verified, Vote};
 use super::types::{Digest, PersonaId, PublicKey, SessionIncarnation, VendorId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// A heartbeat or vote. Both have a sequence number, so either can be part of an equivocation proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,8 +93,6 @@ struct StoredEnvelope {
     payload_bytes: usize,
     signature: [u8; 64],
     key: PublicKey,
-    /// The unpacked envelope, cached on first use so that [`StatementWindow::get`] can return a reference to it.
-    unpacked: OnceLock<Box<Envelope>>,
 }
 
 impl StoredEnvelope {
@@ -102,7 +100,7 @@ impl StoredEnvelope {
         let Envelope { domain, signature, key, .. } = *envelope;
         let digest = envelope.digest();
         let bytes = envelope.payload.len();
-        Self { digest, domain, payload, payload_bytes: bytes, signature, key, unpacked: OnceLock::new() }
+        Self { digest, domain, payload, payload_bytes: bytes, signature, key }
     }
 
     fn to_envelope(&self) -> Envelope {
@@ -112,7 +110,7 @@ impl StoredEnvelope {
 
 /// The recent statements of one persona, kept to detect conflicts and to answer fetches from peers.
 #[derive(Clone, Debug)]
-pub struct StatementWindow {
+pub(crate) struct StatementWindow {
     session: VerifiedSession,
     /// Identifies the agent's current process by the first session number seen from it. Later processes have higher
     /// numbers.
@@ -155,7 +153,7 @@ impl StatementWindow {
 
     /// Finds the newest session that uses `session_key`. Searches the agent's current session and the sessions kept
     /// from before it restarted.
-    pub fn session_under(&self, session_key: &PublicKey) -> Option<&VerifiedSession> {
+    pub(crate) fn session_under(&self, session_key: &PublicKey) -> Option<&VerifiedSession> {
         self.runs_with_key(session_key).next().map(|(_, session)| session)
     }
 
@@ -216,7 +214,7 @@ impl StatementWindow {
     ///
     /// The session number does not matter, because all sessions of a key share one series of sequence numbers. The
     /// sender may also know of a session that we have not seen.
-    pub fn open_of_any_session<C: Codec<Heartbeat> + Codec<Vote>>(
+    pub(crate) fn open_of_any_session<C: Codec<Heartbeat> + Codec<Vote>>(
         &self,
         envelope: &Envelope,
         codec: &C,
@@ -312,7 +310,7 @@ impl StatementWindow {
     }
 
     /// The author, sequence number and digest of a stored statement.
-    pub fn head_at(&self, session_key: &PublicKey, seq: u64) -> Option<Head> {
+    pub(crate) fn head_at(&self, session_key: &PublicKey, seq: u64) -> Option<Head> {
         let digest = self.find_statement(session_key, seq)?.digest;
         Some(Head { persona: self.session.persona.clone(), session_key: *session_key, seq, digest })
     }
@@ -322,15 +320,7 @@ impl StatementWindow {
         self.statements.iter().map(|((_, seq), stored)| (stored.key, *seq))
     }
 
-    /// Returns a stored statement, or `None` if the window does not hold it. Statements are stored in compact form, so
-    /// the first call rebuilds the envelope and caches it until the statement is evicted.
-    pub fn get(&self, session_key: &PublicKey, seq: u64) -> Option<&Envelope> {
-        let stored = self.find_statement(session_key, seq)?;
-        let envelope: &Envelope = stored.unpacked.get_or_init(|| Box::new(stored.to_envelope())).as_ref();
-        Some(envelope)
-    }
-
-    /// Like [`Self::get`], but does not cache the rebuilt envelope, so memory use does not grow.
+    /// Rebuilds a stored statement from its compact form. `None` if the window does not hold it.
     pub(super) fn copy_envelope(&self, session_key: &PublicKey, seq: u64) -> Option<Envelope> {
         self.find_statement(session_key, seq).map(|stored| stored.to_envelope())
     }
@@ -351,7 +341,7 @@ impl StatementWindow {
 
     /// Whether a peer reports a different digest for a statement that is also stored here. That suggests equivocation,
     /// so the caller should fetch the peer's copy as proof.
-    pub fn contradicts(&self, head: &Head) -> bool {
+    pub(crate) fn contradicts(&self, head: &Head) -> bool {
         self.find_statement(&head.session_key, head.seq).is_some_and(|stored| stored.digest != head.digest)
     }
 }

@@ -63,7 +63,7 @@ impl Attestation {
 
     /// Whether the verdict counts as UP when the warden decides if a repair helped. An ENVIRONMENT fault counts as UP,
     /// because the process runs and responds.
-    pub fn counts_as_up(&self) -> bool {
+    pub(crate) fn counts_as_up(&self) -> bool {
         self.verdict == Verdict::Up || self.class == Some(FaultClass::Environment)
     }
 }

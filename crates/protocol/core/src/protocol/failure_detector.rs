@@ -22,11 +22,11 @@ use super::types::Timestamp;
 use std::time::Duration;
 
 /// Consecutive missed responses before a process can be reported silent.
-pub const MIN_MISSED_RESPONSES: u32 = 2;
+pub(crate) const MIN_MISSED_RESPONSES: u32 = 2;
 /// The adaptive hang timeout grows to at most this multiple of the configured timeout.
-pub const MAX_TIMEOUT_FACTOR: u32 = 8;
+pub(crate) const MAX_TIMEOUT_FACTOR: u32 = 8;
 /// After this many responses, a newly started process leaves its grace period early.
-pub const RESPONSES_TO_END_GRACE: u32 = 4;
+pub(crate) const RESPONSES_TO_END_GRACE: u32 = 4;
 
 /// Whether a process is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum Liveness {
 
 /// Tracks the ping replies or heartbeats of one process, until it restarts.
 #[derive(Clone, Debug, Hash)]
-pub struct HangDetector {
+pub(crate) struct HangDetector {
     response_kind: ResponseKind,
     /// Interval between pings or heartbeats.
     interval: Duration,
@@ -68,12 +68,12 @@ enum ResponseKind {
 
 impl HangDetector {
     /// Creates a detector for a process that is pinged once per `interval`.
-    pub fn for_pings(interval: Duration, hang_timeout: Duration) -> Self {
+    pub(crate) fn for_pings(interval: Duration, hang_timeout: Duration) -> Self {
         Self::new(ResponseKind::Pings, interval, hang_timeout)
     }
 
     /// Creates a detector for a process that sends a heartbeat once per `interval`.
-    pub fn for_heartbeats(interval: Duration, hang_timeout: Duration) -> Self {
+    pub(crate) fn for_heartbeats(interval: Duration, hang_timeout: Duration) -> Self {
         Self::new(ResponseKind::Heartbeats, interval, hang_timeout)
     }
 
@@ -114,7 +114,7 @@ impl HangDetector {
 
     /// Subtracts `delay`, the time for which the observer itself was stalled, from the time that the process has been
     /// silent.
-    pub fn forgive(&mut self, now: Timestamp, delay: Duration) {
+    pub(crate) fn forgive(&mut self, now: Timestamp, delay: Duration) {
         if let Some(due) = self.response_due
             && due < now
         {
@@ -297,12 +297,12 @@ impl SelfHealth {
     }
 
     /// The factor by which this agent lengthens its timeouts: 1 when healthy, more when overloaded.
-    pub fn multiplier(&self) -> u32 {
+    pub(crate) fn multiplier(&self) -> u32 {
         1 + self.score
     }
 
     /// Whether this agent is itself running too slowly to report HANG or BROKEN reliably.
-    pub fn is_unwell(&self) -> bool {
+    pub(crate) fn is_unwell(&self) -> bool {
         self.score >= Self::LIMIT
     }
 }

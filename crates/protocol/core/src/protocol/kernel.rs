@@ -61,12 +61,13 @@ mod subject;
 mod transactions;
 pub mod vote_keeper;
 
-pub use ballots::{BallotBox, ModelChoice, RunbookProposal, VerifiedBallot};
-pub use budgets::RepairCost;
+pub use ballots::{BallotBox, ModelChoice, RunbookProposal};
+pub(crate) use budgets::RepairCost;
 pub use counter::{EligibleVendors, VendorCount};
 pub use effects::{FleetGateStatus, ReplyTo, WardenAnswer, WardenEffect, WardenEvent};
 pub use journal::{JournalState, PlacedHold, RecoveredJournal};
-pub use orders::{AppliedOrder, FleetHold, Hold, ReleaseProof, SAME_FAULT_WINDOW};
+pub(crate) use orders::{AppliedOrder, ReleaseProof};
+pub use orders::{FleetHold, Hold, SAME_FAULT_WINDOW};
 pub use outcomes::{ActionError, NextRound, StepEnd, StepEnding};
 pub use permit::ActionPermit;
 pub use refusal::{ProposalDenial, Refusal};
@@ -220,19 +221,19 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Advances the kernel's clock, which never goes back. `wall_ms` is Unix time, and is used only for the length of
     /// holds and for display.
-    pub fn set_time(&mut self, _: TrustedInput, now: Timestamp, wall_ms: u64) {
+    pub(crate) fn set_time(&mut self, _: TrustedInput, now: Timestamp, wall_ms: u64) {
         self.now = self.now.max(now);
         self.wall_ms = wall_ms;
     }
 
     /// Records whether the system is shutting down. No repair starts while it is.
-    pub fn set_stopping(&mut self, _: TrustedInput, stopping: bool) {
+    pub(crate) fn set_stopping(&mut self, _: TrustedInput, stopping: bool) {
         self.is_stopping = stopping;
     }
 
     /// Discards the verdicts and the healthy time after a suspend, so that time spent suspended earns no budget. The
     /// timer of a pending journal write starts over.
-    pub fn resume_after_suspend(&mut self, _: TrustedInput) {
+    pub(crate) fn resume_after_suspend(&mut self, _: TrustedInput) {
         self.journal.unsynced_since = self.journal.unsynced_since.map(|_| self.now);
         for subject in self.subjects.values_mut() {
             subject.verdicts.clear();
@@ -241,14 +242,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The effects since the last call, in the order in which they must be carried out.
-    pub fn take_effects(&mut self, _: TrustedInput) -> Vec<WardenEffect> {
+    pub(crate) fn take_effects(&mut self, _: TrustedInput) -> Vec<WardenEffect> {
         // The count of preventive runs must survive a restart, even if no proposer asks to save it.
         self.save_runbooks();
         std::mem::take(&mut self.effects)
     }
 
     /// An unpredictable nonce: SHA-256 in counter mode over the entropy given at start-up.
-    pub fn next_nonce(&mut self) -> Nonce {
+    pub(crate) fn next_nonce(&mut self) -> Nonce {
         self.nonces_issued += 1;
         let mut bytes = [0; 40];
         bytes[..32].copy_from_slice(&self.entropy);

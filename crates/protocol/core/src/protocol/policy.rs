@@ -147,7 +147,7 @@ impl SubjectPolicy {
     }
 
     /// The position of the ladder's first `rollback` step.
-    pub fn rollback_step(&self) -> Option<Rung> {
+    pub(crate) fn rollback_step(&self) -> Option<Rung> {
         (0..).zip(&self.ladder).find(|(_, step)| step.action.is_rollback()).map(|(number, _)| Rung(number))
     }
 
@@ -173,20 +173,20 @@ impl SubjectPolicy {
     }
 
     /// Whether HANG or BROKEN can apply in this unit state: the unit is running, or is a k3s that is still starting.
-    pub fn may_be_unwell(&self, unit: &UnitState, reading: UnitReading) -> bool {
+    pub(crate) fn may_be_unwell(&self, unit: &UnitState, reading: UnitReading) -> bool {
         reading == UnitReading::Running || (self.kind == SubjectKind::K3s && is_starting(unit, reading))
     }
 
     /// The timing for this subject. A plain unit (not k3s or a persona) gets ten times the cool-down. With the normal
     /// default, a one-minute outage of something that the unit depends on would use up its repair budget.
-    pub fn paced(&self, timing: &Timing) -> Timing {
+    pub(crate) fn paced(&self, timing: &Timing) -> Timing {
         let cool_down = if self.kind == SubjectKind::Unit { timing.cool_down * 10 } else { timing.cool_down };
         Timing { cool_down: cool_down.min(timing.cool_down_max), ..*timing }
     }
 
     /// Whether the attestation shows that the subject works. An UP verdict is enough, except for a persona, which also
     /// needs a successful tick.
-    pub fn says_it_works(&self, attestation: &Attestation) -> bool {
+    pub(crate) fn says_it_works(&self, attestation: &Attestation) -> bool {
         let needs_good_tick = matches!(self.kind, SubjectKind::Wrapper(_));
         attestation.verdict == Verdict::Up && (!needs_good_tick || attestation.reason == Reason::TickOk)
     }

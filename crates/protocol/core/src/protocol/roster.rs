@@ -220,7 +220,7 @@ impl Roster {
     }
 
     /// The vendors that may vote on a subject: all except `excluded`, the vendor of a subject that is an agent.
-    pub fn eligible_vendors<'a>(&'a self, excluded: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
+    pub(crate) fn eligible_vendors<'a>(&'a self, excluded: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
         self.vendors.iter().filter(move |vendor| Some(*vendor) != excluded)
     }
 }

@@ -244,7 +244,7 @@ impl Vote {
 
     /// Whether the vote is still valid now that the [`SetEpoch`] counter is at `current`. Any repair of a persona
     /// increases the counter, which invalidates HANG and BROKEN votes on personas. Other votes stay valid.
-    pub fn fits_epoch(&self, current: SetEpoch, is_persona_subject: bool) -> bool {
+    pub(crate) fn fits_epoch(&self, current: SetEpoch, is_persona_subject: bool) -> bool {
         if is_persona_subject && self.class.evidence() == EvidenceStrength::Soft {
             self.set_epoch == current
         } else {

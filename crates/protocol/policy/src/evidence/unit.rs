@@ -126,10 +126,10 @@ pub enum ExitZero {
 }
 
 /// If a unit's `RestartSec=` is at most this long, zeta-bft leaves the restart to systemd.
-pub const AUTO_RESTART_SHORT: Duration = Duration::from_secs(1);
+pub(crate) const AUTO_RESTART_SHORT: Duration = Duration::from_secs(1);
 /// If systemd's own restart of a unit is due in less than this time, zeta-bft leaves the restart to systemd, however
 /// long `RestartSec=` is.
-pub const AUTO_RESTART_LEFT: Duration = Duration::from_millis(500);
+pub(crate) const AUTO_RESTART_LEFT: Duration = Duration::from_millis(500);
 
 /// Turns systemd's unit state into a verdict. Both the agents and the warden use this function to detect crashes.
 ///

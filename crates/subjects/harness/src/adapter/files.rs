@@ -49,7 +49,7 @@ pub enum DirOverride {
 }
 
 impl UserDir {
-    pub const fn override_variable(&self) -> Option<&'static str> {
+    pub(crate) const fn override_variable(&self) -> Option<&'static str> {
         match self.moved_by {
             DirOverride::Nothing => None,
             DirOverride::Dir(variable) | DirOverride::Home(variable) => Some(variable),

@@ -62,7 +62,7 @@ impl<'a> RuleFacts<'a> {
     /// The fatal log line that explains k3s's current state. If k3s has exited, the line must come from the invocation
     /// that exited. If k3s is running but unhealthy, it must come from an earlier invocation, because the current one
     /// has not died of it. While k3s is starting, a line from any invocation counts.
-    pub fn fatal_line(&self) -> Option<&'a str> {
+    pub(crate) fn fatal_line(&self) -> Option<&'a str> {
         let fatal = self.applicable_fatal?;
         let applies = match self.unit {
             UnitWord::Active => !self.is_healthy() && !self.is_from_sampled_run(fatal),
@@ -92,7 +92,7 @@ impl<'a> RuleFacts<'a> {
 
     /// Whether the fatal line (the log line that explains an exit) comes from an earlier invocation of k3s than the
     /// sampled one.
-    pub fn is_fatal_from_earlier_run(&self) -> bool {
+    pub(crate) fn is_fatal_from_earlier_run(&self) -> bool {
         self.applicable_fatal.is_some_and(|fatal| !self.is_from_sampled_run(fatal))
     }
 
@@ -108,7 +108,7 @@ impl<'a> RuleFacts<'a> {
     /// Whether there is evidence that the datastore works. Any one of these is enough: `/readyz` passes, its failing
     /// checks do not include etcd, or other API servers were probed and are healthy. Always false if an etcd check or
     /// another API server fails.
-    pub fn is_datastore_healthy(&self) -> bool {
+    pub(crate) fn is_datastore_healthy(&self) -> bool {
         let (asked, failing) = self.sample.others;
         let failed: Vec<_> = checks_failed_in(&self.sample.readyz).collect();
         let etcd_fails = failed.iter().any(|check| check.starts_with("etcd"));
@@ -390,7 +390,7 @@ impl FailedChecks {
 
 /// The names of the checks that `livez` and `readyz` report as failed, without duplicates. Parses lines such as
 /// `[-]etcd failed: reason withheld` (kubernetes `staging/src/k8s.io/apiserver/pkg/server/healthz/healthz.go`).
-pub fn failed_checks(sample: &Sample) -> Vec<&str> {
+pub(crate) fn failed_checks(sample: &Sample) -> Vec<&str> {
     let mut seen = BTreeSet::new();
     checks_failed_in(&sample.livez).chain(checks_failed_in(&sample.readyz)).filter(|name| seen.insert(*name)).collect()
 }

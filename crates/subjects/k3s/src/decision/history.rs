@@ -42,7 +42,7 @@ const MAX_CAUSES: usize = 16;
 
 /// Consecutive samples that showed the same fault class, with no restart of k3s in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FaultStreak {
+pub(crate) struct FaultStreak {
     fault: Option<(Incarnation, FaultClass)>,
     samples: u32,
 }
@@ -156,7 +156,7 @@ impl SampleHistory {
 
     /// Resets the count of consecutive samples that showed the same fault. Called after the machine resumes from a
     /// suspend.
-    pub fn forget_looks(&mut self) {
+    pub(crate) fn forget_looks(&mut self) {
         self.streak = FaultStreak::default();
         self.streak_before_last_sample = FaultStreak::default();
     }

@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::evidence::{
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
 
 /// Converts a finding into the fault class and reason that an agent signs.
-pub fn reading_to_sign(
+pub(crate) fn reading_to_sign(
     finding: &Finding,
     sample: &Sample,
     unit: &UnitState,

@@ -72,7 +72,7 @@ pub(crate) fn mask_and_truncate(line: &str) -> String {
 
 /// The `journalctl` arguments that produce the input of [`last_fatal`]: JSON lines, newest first. `--boot` is not used,
 /// because processes in a container can see different boot ids.
-pub fn journalctl_arguments(unit: &str) -> Vec<String> {
+pub(crate) fn journalctl_arguments(unit: &str) -> Vec<String> {
     let fixed = ["--reverse", "--quiet", "--no-pager", "--output=json"].map(str::to_owned);
     let fields = "--output-fields=MESSAGE,_PID,_SYSTEMD_UNIT,_SYSTEMD_INVOCATION_ID".to_owned();
     fixed.into_iter().chain([fields, format!("--lines={MAX_ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")]).collect()

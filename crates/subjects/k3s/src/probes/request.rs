@@ -60,7 +60,7 @@ pub(crate) async fn probe_http(endpoint: Option<&Endpoint>, path: &str, timeout:
     }
 }
 
-/// Probes a health endpoint on an open stream, without TLS.
+/// Probes a health endpoint on an open stream, without TLS. The fuzz target enters here.
 pub async fn probe_over<T>(stream: T, path: &str, timeout: Duration) -> Probe
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,

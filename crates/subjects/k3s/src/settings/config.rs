@@ -11,7 +11,7 @@ use std::time::Duration;
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(120);
 
 /// The default number of consecutive samples that must show a fault before the agent reports it.
-pub const DEFAULT_FAILED_SAMPLES: u32 = 3;
+pub(crate) const DEFAULT_FAILED_SAMPLES: u32 = 3;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub(crate) const ALL_NAMESPACES: &str = "*";

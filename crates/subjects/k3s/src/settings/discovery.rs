@@ -313,7 +313,7 @@ impl K3sSetup {
 
     /// The probe targets: those set in `node.toml`, otherwise those from k3s's configuration. If the combination is
     /// invalid, only `node.toml` is used.
-    pub fn probe_settings(&self, config: &K3sConfig) -> K3sSettings {
+    pub(crate) fn probe_settings(&self, config: &K3sConfig) -> K3sSettings {
         let configured = config.observer();
         let settings = K3sSettings {
             role: if self.api_server { config.role } else { NodeRole::Agent },

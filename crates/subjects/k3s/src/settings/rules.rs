@@ -19,7 +19,7 @@ use words::DetectedCondition;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, closed_set};
 
 /// The built-in rules, as TOML.
-pub const BUILT_IN_RULES: &str = include_str!("faults.toml");
+pub(crate) const BUILT_IN_RULES: &str = include_str!("faults.toml");
 
 /// The name under which `ignored_faults` turns off the DNS probe, which has a warning but no rule.
 pub const CLUSTER_DNS_RULE: &str = "cluster-dns";

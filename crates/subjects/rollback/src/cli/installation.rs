@@ -65,7 +65,7 @@ impl Installation {
 
     /// Lists the files of the installed CLI, of its hoisted dependencies and of its own interpreter. The files in
     /// `rewrites` do not count as changes.
-    pub fn scan_with_rewrites(target: &RollbackTarget, rewrites: RewrittenFiles) -> Result<Self, RollbackError> {
+    pub(crate) fn scan_with_rewrites(target: &RollbackTarget, rewrites: RewrittenFiles) -> Result<Self, RollbackError> {
         let InstallLayout { executable, roots, package } = find_layout(target)?;
         let interpreter = interpreter_roots(target, &executable, &roots);
 
@@ -84,12 +84,12 @@ impl Installation {
     }
 
     /// A stamp for each file, which changes whenever that file is written.
-    pub fn write_stamps(&self) -> BTreeSet<u64> {
+    pub(crate) fn write_stamps(&self) -> BTreeSet<u64> {
         self.trees.iter().flat_map(|(_, tree)| tree.write_stamps()).map(|(_, stamp)| stamp).collect()
     }
 
     /// The paths that have been written since an earlier scan had these [`Self::write_stamps`].
-    pub fn written_since(&self, earlier_stamps: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
+    pub(crate) fn written_since(&self, earlier_stamps: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
         let mut written = BTreeSet::new();
         for (root, tree) in &self.trees {
             written.extend(
@@ -107,13 +107,13 @@ impl Installation {
     }
 
     /// A digest of the installation's paths and metadata. Reads no file.
-    pub fn metadata_id(&self) -> String {
+    pub(crate) fn metadata_id(&self) -> String {
         let identities: Vec<_> = self.trees.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
         release_id(&identities)
     }
 
     /// A digest of the installation's paths and contents. Reads every file.
-    pub fn content_id(&self) -> String {
+    pub(crate) fn content_id(&self) -> String {
         let checksums = self.trees.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
         match checksums.collect::<Result<Vec<_>, RollbackError>>() {
             Ok(parts) => release_id(&parts),

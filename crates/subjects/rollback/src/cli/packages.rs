@@ -27,7 +27,7 @@ pub(super) struct NpmPackage {
 
 impl NpmPackage {
     /// The outermost npm package that contains `file`.
-    pub fn containing(file: &Path) -> Option<Self> {
+    pub(crate) fn containing(file: &Path) -> Option<Self> {
         let modules = file.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last()?;
         let below = file.strip_prefix(modules).ok()?;
         // A scoped package, `@scope/name`, is two directories deep.
@@ -41,7 +41,7 @@ impl NpmPackage {
 
     /// Adds the package's hoisted dependencies (those installed beside it) to `tree`, in a private `node_modules`
     /// inside the package.
-    pub fn add_hoisted_dependencies(&self, tree: &mut FileTree) -> Result<(), RollbackError> {
+    pub(crate) fn add_hoisted_dependencies(&self, tree: &mut FileTree) -> Result<(), RollbackError> {
         for name in self.hoisted_dependencies()? {
             let private = Path::new(PRIVATE_MODULES).join(&name);
             tree.add(&self.modules.join(&name), &Path::new(NODE_MODULES).join(&private))?;

@@ -81,7 +81,7 @@ impl ReleaseRecord {
 
     /// Computes the id of `update`, an installation of the CLI that differs from the saved copy. It is a digest of the
     /// metadata, or of the contents while this record still has the ids of zeta-bft 0.4.0.
-    pub fn id_for_cli_update(&self, update: &Installation) -> String {
+    pub(crate) fn id_for_cli_update(&self, update: &Installation) -> String {
         if self.has_metadata_ids { update.metadata_id() } else { update.content_id() }
     }
 
@@ -93,7 +93,7 @@ impl ReleaseRecord {
     }
 
     /// Gives the update that was rolled back a new id.
-    pub fn set_rolled_back_update_id(&mut self, id: String) {
+    pub(crate) fn set_rolled_back_update_id(&mut self, id: String) {
         let Some(rollback) = &mut self.rollback else { return };
         if let Some(release) = self.releases.iter_mut().find(|release| release.id == rollback.replaced) {
             release.id.clone_from(&id);
@@ -105,13 +105,13 @@ impl ReleaseRecord {
         self.releases.iter().find(|release| release.id == id)
     }
 
-    pub fn release_mut(&mut self, id: &str) -> Option<&mut CliRelease> {
+    pub(crate) fn release_mut(&mut self, id: &str) -> Option<&mut CliRelease> {
         self.releases.iter_mut().find(|release| release.id == id)
     }
 
     /// Adds or replaces a release in the list of recent installations. A full list drops its oldest entry, but never
     /// `saved`, the ID of the last-known-good copy.
-    pub fn remember_release(&mut self, release: CliRelease, saved: Option<&str>) {
+    pub(crate) fn remember_release(&mut self, release: CliRelease, saved: Option<&str>) {
         self.releases.retain(|known| known.id != release.id);
         if self.releases.len() >= MAX_RELEASES {
             let is_oldest_saved = Some(self.releases[0].id.as_str()) == saved;
@@ -122,7 +122,7 @@ impl ReleaseRecord {
 
     /// Distinct display names for the installations with the ids `new` and `old`, in that order. A name is the version,
     /// if that is known.
-    pub fn display_names(&self, new: &str, old: &str) -> (String, String) {
+    pub(crate) fn display_names(&self, new: &str, old: &str) -> (String, String) {
         let version = |id| self.release(id).and_then(|release| release.version.clone());
         let build = |id: &str| format!("build {}", id.get(..8).unwrap_or(id));
         let new_name = match version(new) {
@@ -136,7 +136,7 @@ impl ReleaseRecord {
 
     /// The Unix time, in milliseconds, until which the CLI must not update itself. `None` if there was no recent
     /// rollback, or if the restored version keeps failing.
-    pub fn updates_held_until(&self) -> Option<u64> {
+    pub(crate) fn updates_held_until(&self) -> Option<u64> {
         let rollback = self.rollback.as_ref()?;
         if rollback.attempt.keeps_failing() {
             return None;

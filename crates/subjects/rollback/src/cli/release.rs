@@ -28,13 +28,13 @@ impl CliRelease {
     }
 
     /// Records whether the latest tick printed its first event promptly. Only the last few ticks are kept.
-    pub fn record_start(&mut self, started_promptly: bool) {
+    pub(crate) fn record_start(&mut self, started_promptly: bool) {
         self.prompt_starts.insert(0, started_promptly);
         self.prompt_starts.truncate(STARTS_KEPT);
     }
 
     /// Whether any ticks are recorded, and all of them printed their first event promptly.
-    pub fn starts_promptly(&self) -> bool {
+    pub(crate) fn starts_promptly(&self) -> bool {
         !self.prompt_starts.is_empty() && !self.prompt_starts.contains(&false)
     }
 }

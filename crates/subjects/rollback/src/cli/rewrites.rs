@@ -33,7 +33,7 @@ impl RewrittenFiles {
 
     /// Updates the stored list after a run. A file that the run has `written` is listed if it was listed already, or if
     /// the previous run wrote that file too. All other files are dropped.
-    pub fn update_stored(
+    pub(crate) fn update_stored(
         store: &Path,
         written_by_previous_run: &BTreeSet<PathBuf>,
         written: &BTreeSet<PathBuf>,

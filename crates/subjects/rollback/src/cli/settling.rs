@@ -41,7 +41,7 @@ impl InstallationSample {
 
     /// Takes a stamp of each path of the installation that a scan has `found`, and finds out whether npm has finished.
     /// If the scan has failed, this reads the installed paths that the saved copy lists.
-    pub fn from_scan(target: &RollbackTarget, found: Option<&Installation>) -> Self {
+    pub(crate) fn from_scan(target: &RollbackTarget, found: Option<&Installation>) -> Self {
         let saved = CopyManifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
         let stamps: BTreeMap<_, _> = match found {
             Some(found) => found.trees.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
@@ -64,7 +64,7 @@ impl InstallationSample {
         }
     }
 
-    pub fn has_same_files(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_files(&self, other: &Self) -> bool {
         self.stamps == other.stamps
     }
 

@@ -104,7 +104,7 @@ impl CopyManifest {
     /// Whether `installation` has the same files as the copy. Comparing their metadata is nearly always enough.
     ///
     /// An interpreter that the copy lacks is no difference, because a restore would not touch it.
-    pub fn matches_installation(&self, store: &Path, installation: &Installation) -> bool {
+    pub(crate) fn matches_installation(&self, store: &Path, installation: &Installation) -> bool {
         let is_saved = |root: &PathBuf| self.parts.iter().any(|(saved, _)| saved == root);
         let is_compared = |root: &PathBuf| is_saved(root) || !installation.interpreter_paths.contains(root);
         let parts: Vec<_> = installation.trees.iter().filter(|(root, _)| is_compared(root)).collect();
@@ -153,7 +153,7 @@ impl<'a> LockedStore<'a> {
 
     /// Returns the saved `FileTree` for each of `manifest.parts`. Fails if a tree is unreadable or does not match its
     /// checksum.
-    pub fn read_verified_trees(&self, manifest: &CopyManifest) -> Result<Vec<FileTree>, RollbackError> {
+    pub(crate) fn read_verified_trees(&self, manifest: &CopyManifest) -> Result<Vec<FileTree>, RollbackError> {
         let mut trees = Vec::new();
         for (index, (_, expected)) in manifest.parts.iter().enumerate() {
             match manifest.scan_saved_tree(self.dir, index) {

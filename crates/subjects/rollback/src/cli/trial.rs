@@ -17,7 +17,7 @@ pub(super) struct CliTrial {
 
 impl CliTrial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
-    pub fn record_scan(&mut self, installed: String, saved: Option<String>, record: ReleaseRecord) {
+    pub(crate) fn record_scan(&mut self, installed: String, saved: Option<String>, record: ReleaseRecord) {
         let good_ticks = if installed == self.installed_id { self.good_ticks } else { 0 };
         *self = Self { installed_id: installed, saved_id: saved, record, good_ticks };
     }
@@ -39,7 +39,7 @@ impl CliTrial {
     }
 
     /// Takes over the history that the judge has returned.
-    pub fn set_history(&mut self, history: CliHistory) {
+    pub(crate) fn set_history(&mut self, history: CliHistory) {
         self.good_ticks = history.good_ticks;
         self.record.failing = history.is_failing.then_some(history.installed);
         self.record.earlier_failure = history.earlier_failure;

@@ -175,7 +175,7 @@ impl CopyWorker {
 
     /// Learns which of the CLI's files the run that has just ended has rewritten. If the version changed during the
     /// run, its writes were an update, and do not count.
-    pub fn learn_rewrites(&mut self) {
+    pub(crate) fn learn_rewrites(&mut self) {
         let written = match (self.before_run.take(), Installation::scan(&self.target)) {
             (Some((writes, version)), Ok(found)) if found.version() == version => found.written_since(&writes),
             _ => BTreeSet::new(),

@@ -61,7 +61,7 @@ pub(super) struct FileChange {
 
 impl FileChange {
     /// The change of a settings file from `good` to `current`. It names no keys if `current` does not parse.
-    pub fn from_contents(path: &Path, good: &[u8], current: &[u8]) -> Self {
+    pub(crate) fn from_contents(path: &Path, good: &[u8], current: &[u8]) -> Self {
         let parses = SettingsFormat::from_path(path).parse(current).is_some();
         let details = if parses {
             changed_keys(&file_key_digests(path, good), &file_key_digests(path, current))
@@ -72,13 +72,13 @@ impl FileChange {
     }
 
     /// Reduces the change to those changed keys for which `should_keep` holds. `None` if there are none.
-    pub fn filter_keys(mut self, should_keep: impl Fn(&str) -> bool) -> Option<Self> {
+    pub(crate) fn filter_keys(mut self, should_keep: impl Fn(&str) -> bool) -> Option<Self> {
         self.details.retain(|key| should_keep(key));
         if self.details.is_empty() { None } else { Some(self) }
     }
 
     /// The changes from `good` to `now`. Those of a mode come first, because they can hide the files in a directory.
-    pub fn list_between(good: &ChangeStamps, now: &ChangeStamps) -> Vec<Self> {
+    pub(crate) fn list_between(good: &ChangeStamps, now: &ChangeStamps) -> Vec<Self> {
         let paths: BTreeSet<_> = good.keys().chain(now.keys()).collect();
         let mut changes = Vec::new();
 

@@ -72,7 +72,7 @@ impl FileBaseline<'_> {
     }
 
     /// Whether the file restricted the model before it was damaged.
-    pub fn has_restrictions(&self) -> bool {
+    pub(crate) fn has_restrictions(&self) -> bool {
         // A version has restrictions if an empty file would lose some.
         let has_any = |version: &&Vec<u8>| {
             !guard_rails::find_lost(&self.file.path, version, self.format().empty_content()).is_empty()
@@ -82,7 +82,7 @@ impl FileBaseline<'_> {
 
     /// Prepares the repair of a file that the CLI ignores because of `error`. Returns `None` if the file or its copy
     /// does not parse.
-    pub fn diagnose_ignored(&self, content: &[u8], error: &str) -> Option<FileDiagnosis> {
+    pub(crate) fn diagnose_ignored(&self, content: &[u8], error: &str) -> Option<FileDiagnosis> {
         let good = self.format().parse(&self.good)?;
         let current = self.format().parse(content)?;
 
@@ -98,7 +98,7 @@ impl FileBaseline<'_> {
     }
 
     /// Prepares to bring a deleted or truncated file back: its latest version, with the restrictions of the copy.
-    pub fn diagnose_deleted(&self) -> FileDiagnosis {
+    pub(crate) fn diagnose_deleted(&self) -> FileDiagnosis {
         let (Some(good), Some(mut latest)) = (self.format().parse(&self.good), self.format().parse(&self.latest))
         else {
             let may_loosen = !guard_rails::find_lost(&self.file.path, &self.good, &self.latest).is_empty();
@@ -119,7 +119,12 @@ impl FileBaseline<'_> {
     /// Prepares to try the good copy in place of `content`, which shows no damage but is suspected of causing failures.
     /// Restrictions are reverted only as a last resort, as when `was_tried` says that an earlier restore did not help.
     /// `None` if the copy cannot help.
-    pub fn diagnose_suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<FileDiagnosis> {
+    pub(crate) fn diagnose_suspect(
+        &self,
+        content: &[u8],
+        suspicion: Suspicion,
+        was_tried: bool,
+    ) -> Option<FileDiagnosis> {
         if guard_rails::is_codex_rules(&self.file.path) {
             let copy = FileDiagnosis {
                 may_loosen: true,
@@ -166,7 +171,7 @@ impl FileBaseline<'_> {
     }
 
     /// Adds the copy's restrictions to `content`, and keeps its other changes. `None` if it has them all.
-    pub fn prepare_tightening(&self, content: &[u8]) -> Option<FileDiagnosis> {
+    pub(crate) fn prepare_tightening(&self, content: &[u8]) -> Option<FileDiagnosis> {
         let good = self.format().parse(&self.good)?;
         let current = self.format().parse(content)?;
 

@@ -23,7 +23,7 @@ impl SettingsFormat {
     }
 
     /// The content that means the same as a missing file.
-    pub const fn empty_content(self) -> &'static [u8] {
+    pub(crate) const fn empty_content(self) -> &'static [u8] {
         match self {
             Self::Json => b"{}\n",
             Self::Toml | Self::Other => b"",

@@ -74,7 +74,7 @@ pub(super) struct HookScript {
 impl HookScript {
     /// Whether the script's shell rejects `content`. Only shell scripts are checked, because other interpreters end a
     /// syntax error with status 1, which blocks no tool.
-    pub fn has_syntax_error(&self, content: &[u8]) -> bool {
+    pub(crate) fn has_syntax_error(&self, content: &[u8]) -> bool {
         let text = String::from_utf8_lossy(content);
         let interpreter = self.interpreter.as_deref().or_else(|| script_interpreter(&text));
         interpreter.is_some_and(|shell| syntax::is_rejected_by(shell, content))

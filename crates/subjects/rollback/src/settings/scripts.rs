@@ -24,7 +24,7 @@ impl HookScript {
     }
 
     /// The state of the script's execute permission, given its state at the last check.
-    pub fn current_run_bit(&self, before: RunBit) -> RunBit {
+    pub(crate) fn current_run_bit(&self, before: RunBit) -> RunBit {
         match &self.file {
             ScriptFile::Executed(_) if self.runs_before_tool && self.file.can_start() => RunBit::Set,
             ScriptFile::Executed(path) if self.runs_before_tool && path.exists() && before != RunBit::Unseen => {
@@ -36,7 +36,7 @@ impl HookScript {
 
     /// Prepares to try the `good` copy in place of a changed script. If the changed one has no syntax error, it may be
     /// a stricter guard, so the copy may loosen it.
-    pub fn diagnose_suspect(&self, good: &[u8], content: &[u8]) -> FileDiagnosis {
+    pub(crate) fn diagnose_suspect(&self, good: &[u8], content: &[u8]) -> FileDiagnosis {
         if self.has_syntax_error(content) {
             self.diagnosis_from_copy(SettingsDamage::Script, good)
         } else {

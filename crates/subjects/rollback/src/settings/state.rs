@@ -122,7 +122,7 @@ pub(super) struct DamageFinding {
 
 impl DamageFinding {
     /// Whether the files alone show the damage.
-    pub const fn is_evident_without_tick(&self) -> bool {
+    pub(crate) const fn is_evident_without_tick(&self) -> bool {
         self.suspicion.is_none()
             && !self.is_only_loosened
             && !matches!(self.damage, SettingsDamage::Rejected | SettingsDamage::McpServer)
@@ -185,7 +185,7 @@ pub(super) struct LastRestore {
 
 impl LastRestore {
     /// Whether the restore is shown in the problem list: it is recent, and the operator did not run it.
-    pub fn is_in_problem_list(&self) -> bool {
+    pub(crate) fn is_in_problem_list(&self) -> bool {
         !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
     }
 
@@ -209,7 +209,7 @@ pub(super) struct RestoredFile {
 
 impl SettingsState {
     /// The files that have a finding. Those that are only loosened come last, because the first one names the damage.
-    pub fn damaged_files(&self) -> Vec<(&PathBuf, &TrackedFile, &DamageFinding)> {
+    pub(crate) fn damaged_files(&self) -> Vec<(&PathBuf, &TrackedFile, &DamageFinding)> {
         let mut files: Vec<_> =
             self.files.iter().filter_map(|(path, tracked)| Some((path, tracked, tracked.finding.as_ref()?))).collect();
         files.sort_by_key(|(.., finding)| finding.is_only_loosened);
@@ -286,7 +286,7 @@ impl StoredVersion {
         files::replace(&path, content, PRIVATE_MODE).at(&path)
     }
 
-    pub fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
+    pub(crate) fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
         let paths = [Self::Good, Self::Latest, Self::Repaired, Self::Stricter].map(|version| version.path(dir, file));
         paths.iter().try_for_each(|path| files::remove(path).at(path))
     }

@@ -37,14 +37,14 @@ pub(super) struct ObservedTick {
 
 impl ObservedTick {
     /// Whether a restore has come since the tick began.
-    pub fn is_overtaken_by_restore(&self, state: &SettingsState) -> bool {
+    pub(crate) fn is_overtaken_by_restore(&self, state: &SettingsState) -> bool {
         state.restore.as_ref().map(|last| last.slot) != self.before.restore_slot
     }
 }
 
 /// Changes whenever a settings file needs a tick to test it. `None` for a state file, which every run rewrites.
 #[derive(Debug, PartialEq)]
-pub struct SettingsFingerprint(Option<String>);
+pub(crate) struct SettingsFingerprint(Option<String>);
 
 /// Compares a persona's settings files with their good copies, and updates the stored state.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(super) struct SettingsTracker {
 
 impl SettingsTracker {
     /// Reads the files between ticks, and finds the damage that needs no tick to show it.
-    pub fn check_between_ticks(&self, state: &mut SettingsState) -> Result<SettingsSnapshot, RollbackError> {
+    pub(crate) fn check_between_ticks(&self, state: &mut SettingsState) -> Result<SettingsSnapshot, RollbackError> {
         let now = self.take_snapshot(state)?;
         for watched in &now.watched {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
@@ -178,7 +178,7 @@ impl SettingsTracker {
     }
 
     /// Reads the files after a tick, records the damage with which it ran, and returns what the judge needs to know.
-    pub fn inspect_after_tick(
+    pub(crate) fn inspect_after_tick(
         &self,
         state: &mut SettingsState,
         tick: &ObservedTick,
@@ -334,7 +334,7 @@ impl SettingsTracker {
     }
 
     /// Reads the current fingerprint of each watched file.
-    pub fn fingerprints(&self, state: &SettingsState) -> Vec<SettingsFingerprint> {
+    pub(crate) fn fingerprints(&self, state: &SettingsState) -> Vec<SettingsFingerprint> {
         let fingerprint = |watched: &WatchedFile| {
             let content = if watched.file.is_cli_state { None } else { read_settings(&watched.file.path) };
             SettingsFingerprint(content.as_deref().map(checksum))
@@ -343,7 +343,7 @@ impl SettingsTracker {
     }
 
     /// The settings files and hook scripts that differ from their copies, unless their restore has failed to help.
-    pub fn changed_settings<'a>(&self, state: &'a SettingsState) -> Vec<&'a PathBuf> {
+    pub(crate) fn changed_settings<'a>(&self, state: &'a SettingsState) -> Vec<&'a PathBuf> {
         let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_cli_state && file.path == *path);
         let differs = |(path, tracked): &(&PathBuf, &TrackedFile)| {
             StoredVersion::Good.read(&self.store_dir, path).is_ok_and(|good| checksum(&good) != tracked.seen)

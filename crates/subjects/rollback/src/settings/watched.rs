@@ -112,7 +112,7 @@ impl PersonaFiles {
 
     /// Lists the files of which a copy is kept: settings, rules, and the scripts of the hooks in the current settings
     /// or in their good copies in `store`.
-    pub fn list_watched(&self, store: &Path, state: &SettingsState) -> Vec<WatchedFile> {
+    pub(crate) fn list_watched(&self, store: &Path, state: &SettingsState) -> Vec<WatchedFile> {
         let mut scripts = BTreeMap::<PathBuf, WatchedFile>::new();
 
         for settings in self.settings.iter().filter(|file| !file.is_cli_state) {
@@ -160,13 +160,13 @@ impl PersonaFiles {
         files
     }
 
-    pub fn is_rule_file(&self, path: &Path) -> bool {
+    pub(crate) fn is_rule_file(&self, path: &Path) -> bool {
         self.rule_dirs.iter().any(|dir| dir.includes_file(path))
     }
 
     /// Whether the good copy of `file` has a hook that runs before a tool, and whose script has changed in a way that a
     /// restore would not undo.
-    pub fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
+    pub(crate) fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
         let current = self.scripts_in(file, read_settings(&file.path));
         let good_scripts = self.scripts_in(file, StoredVersion::Good.read(store, &file.path).ok());
 

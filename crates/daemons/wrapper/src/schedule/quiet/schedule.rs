@@ -14,7 +14,7 @@ const MAX_TICKS_FOR_CHANGES: usize = 6;
 pub(super) struct ProblemSet(Vec<(ProblemKind, Option<String>)>);
 
 impl ProblemSet {
-    pub fn from_overview(overview: Option<&NodeOverview>) -> Self {
+    pub(crate) fn from_overview(overview: Option<&NodeOverview>) -> Self {
         let Some(overview) = overview else { return Self(vec![(ProblemKind::WardenDown, None)]) };
         let degrading = overview.problems.iter().filter(|problem| problem.severity > Severity::Notice);
 
@@ -62,7 +62,7 @@ impl QuietSchedule {
     }
 
     /// Makes a tick due until one has finished.
-    pub fn demand_tick(&mut self) {
+    pub(crate) fn demand_tick(&mut self) {
         self.last_tick = None;
     }
 

@@ -148,7 +148,7 @@ struct ConfigVersions {
 
 /// The TLS configuration built from valid files.
 #[derive(Debug)]
-pub struct TlsConfig {
+pub(crate) struct TlsConfig {
     pub material: TlsMaterial,
     pub(super) server: Arc<ServerConfig>,
     certified: Arc<CertifiedKey>,

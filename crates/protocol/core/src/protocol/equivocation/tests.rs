@@ -98,14 +98,14 @@ fn a_full_statement_history_drops_its_oldest_statements() {
     }
     assert_eq!(window.statements.len(), StatementWindow::CAPACITY);
     assert_eq!(window.head().unwrap().seq, 1_000);
-    assert_eq!(window.get(&session_key("otto").public(), 1), None);
+    assert_eq!(window.copy_envelope(&session_key("otto").public(), 1), None);
     assert_eq!(observe(&mut window, &said(1, 1)), WindowOutcome::TooOld, "an evicted statement cannot be compared");
     assert_eq!(
         window.payload_bytes,
         window.statements.values().map(|stored| stored.to_envelope().payload.len()).sum::<usize>()
     );
     for seq in 900..=1_000 {
-        assert_eq!(window.get(&session_key("otto").public(), seq), Some(&said(seq, 0)));
+        assert_eq!(window.copy_envelope(&session_key("otto").public(), seq), Some(said(seq, 0)));
     }
     let WindowOutcome::Conflict(proof) = observe(&mut window, &said(800, 1)) else { panic!("a conflict") };
     assert_eq!(proof.check(&roster(), &Proto).unwrap().seq, 800);

@@ -20,7 +20,7 @@ pub struct BallotBox {
 
 /// A verified ballot.
 #[derive(Clone, Debug, Hash)]
-pub struct VerifiedBallot {
+pub(crate) struct VerifiedBallot {
     pub ballot: RunbookBallot,
     signed: SignedBallot,
     pub notes: Vec<EvidenceNote>,
@@ -56,7 +56,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Stores and returns a ballot. Its sender, `pid`, must be the main process of the agent that signed it.
-    pub fn accept_ballot(
+    pub(crate) fn accept_ballot(
         &mut self,
         _: TrustedInput,
         now: Timestamp,
@@ -84,7 +84,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// The fresh ballots that pass `test`, one per eligible vendor. `test` also gets the voter's latest verdict. An
     /// agent that is silent, quarantined or differently configured has no verdict, so its ballot does not count.
-    pub fn counted_ballots<'a>(
+    pub(crate) fn counted_ballots<'a>(
         &self,
         subject: &'a SubjectRecord<P>,
         test: impl Fn(&VerifiedBallot, &Attestation) -> bool,
@@ -102,7 +102,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The ballots that authorise the proposal now, if a quorum has cast fresh ones.
-    pub fn check_ballot_quorum(&self, proposal: &RunbookProposal) -> Result<RunbookAuthority, ProposalDenial> {
+    pub(crate) fn check_ballot_quorum(&self, proposal: &RunbookProposal) -> Result<RunbookAuthority, ProposalDenial> {
         let RunbookProposal { index, class, ref choice } = *proposal;
         let (runbook, subject) = self.runbook_and_subject(index)?;
         let nonce = subject.ballots.as_ref().ok_or(ProposalDenial::NoSuchRunbook)?.nonce.to_string();

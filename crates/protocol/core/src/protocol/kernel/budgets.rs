@@ -40,7 +40,7 @@ const UPTIME_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The limits that one repair counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RepairCost {
+pub(crate) struct RepairCost {
     /// Whether it takes one repair from the subject's budget.
     spends_budget: bool,
     subject_daily_limit: DailyLimit,
@@ -78,7 +78,7 @@ impl RepairCost {
 
     /// The limits that `step` counts against. A ladder step counts against all of them, but a copy of the datastore is
     /// free. A retry lengthens no cool-down, and spends the subject's budget only if that is a hard cap.
-    pub fn for_step<P>(subject: &SubjectRecord<P>, step: Rung, kind: StepKind) -> Self {
+    pub(crate) fn for_step<P>(subject: &SubjectRecord<P>, step: Rung, kind: StepKind) -> Self {
         match kind {
             StepKind::Ladder if subject.is_datastore_copy(step) => Self::FREE,
             StepKind::Ladder => Self::STEP,
@@ -87,7 +87,7 @@ impl RepairCost {
         }
     }
 
-    pub fn counts_towards_daily_limit(self) -> bool {
+    pub(crate) fn counts_towards_daily_limit(self) -> bool {
         self.subject_daily_limit == DailyLimit::Steps
     }
 }
@@ -173,7 +173,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Checks that the subject, its vendor and the node each have a repair left, as far as `cost` counts for them.
-    pub fn check_budgets(&self, subject: &SubjectRecord<P>, cost: RepairCost) -> Result<(), BudgetSpent> {
+    pub(crate) fn check_budgets(&self, subject: &SubjectRecord<P>, cost: RepairCost) -> Result<(), BudgetSpent> {
         let total_uptime = self.total_uptime();
         let budget = &subject.policy.budget;
         if cost.spends_budget {
@@ -194,7 +194,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Checks the budgets for a retry. A subject that has used the node's reserve within a day may not use it again.
-    pub fn check_retry_budgets(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
+    pub(crate) fn check_retry_budgets(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
         self.check_budgets(subject, RepairCost::for_step(subject, subject.episode.rung, StepKind::Retry))?;
         if self.has_node_limit() && self.now < subject.reserve_used_until {
             self.check_node_limit(self.unreserved_repairs())?;
@@ -296,7 +296,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// The limits that a runbook counts against. For a preventive one, these are only the daily limits that the
     /// operator has configured.
-    pub fn runbook_cost(&self, runbook: &Runbook) -> RepairCost {
+    pub(crate) fn runbook_cost(&self, runbook: &Runbook) -> RepairCost {
         if !runbook.preventive {
             return RepairCost::RUNBOOK;
         }
@@ -308,7 +308,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Checks that the daily limits allow the runbook. A preventive one also has a daily limit of its own. Any other
     /// needs a repair left in the subject's budget if that is a hard cap, although it does not spend it.
-    pub fn check_runbook_budgets(&self, subject: &SubjectRecord<P>, runbook: &Runbook) -> Result<(), ProposalDenial> {
+    pub(crate) fn check_runbook_budgets(
+        &self,
+        subject: &SubjectRecord<P>,
+        runbook: &Runbook,
+    ) -> Result<(), ProposalDenial> {
         if runbook.preventive {
             if self.runbooks.saved.preventive_runs.runs_today(&runbook.name) >= PREVENTIVE_PER_DAY {
                 return Err(ProposalDenial::PreventiveLimit);
@@ -321,7 +325,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Checks that no cool-down delays the runbook. The runbooks of a chain are one repair, so only the first waits for
     /// the subject's cool-down.
-    pub fn check_runbook_cool_down(&self, subject: &SubjectRecord<P>, runbook: &Runbook) -> Result<(), ProposalDenial> {
+    pub(crate) fn check_runbook_cool_down(
+        &self,
+        subject: &SubjectRecord<P>,
+        runbook: &Runbook,
+    ) -> Result<(), ProposalDenial> {
         let continues_chain = self.runbooks.saved.transaction_chain(&subject.name).next().is_some();
         let is_cooling_down = if runbook.preventive || continues_chain {
             self.now < self.runbooks.retry_from
@@ -426,13 +434,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Shortens the cool-down to its first length. Call this when the executor is back, because each abort during its
     /// absence has doubled the cool-down.
-    pub fn shorten_cool_down(&mut self, _: TrustedInput, name: &SubjectName) {
+    pub(crate) fn shorten_cool_down(&mut self, _: TrustedInput, name: &SubjectName) {
         let first = self.policy.timing.cool_down;
         self.subject_mut(name).ledger.limit_cool_down(first);
     }
 
     /// Starts the cool-down over after a recovery, unless the budget is a hard cap. A quorum must see the subject up.
-    pub fn reset_cool_down_if_recovered(&mut self, name: &SubjectName) {
+    pub(crate) fn reset_cool_down_if_recovered(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
         let is_up = subject.unit.as_ref().is_some_and(UnitState::is_running)
             && self.quorum_reports(subject, Attestation::counts_as_up);
@@ -532,7 +540,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     ///
     /// The daily repair limit resets after a day of this uptime. Without these writes, it would never reset on a node
     /// that restarts more often than daily.
-    pub fn next_uptime_save(&self) -> Option<Duration> {
+    pub(crate) fn next_uptime_save(&self) -> Option<Duration> {
         let saved = self.journal.saved_uptime;
         let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node_ledger]);
         let has_repairs_today = ledgers.any(|ledger| ledger.spent_today(saved) > 0);

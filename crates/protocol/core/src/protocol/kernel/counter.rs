@@ -24,7 +24,7 @@ impl<'a> EligibleVendors<'a> {
     }
 
     /// All vendors but `excluded`, the subject's vendor, for a question on which that vendor has no vote.
-    pub fn except(roster: &'a Roster, excluded: Option<&'a VendorId>) -> Self {
+    pub(crate) fn except(roster: &'a Roster, excluded: Option<&'a VendorId>) -> Self {
         Self { roster, excluded }
     }
 

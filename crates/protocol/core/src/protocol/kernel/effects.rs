@@ -145,7 +145,7 @@ pub enum WardenEvent {
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn emit_event(&mut self, event: WardenEvent) {
+    pub(crate) fn emit_event(&mut self, event: WardenEvent) {
         self.effects.push(WardenEffect::Event(event));
     }
 
@@ -154,7 +154,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Replies once every record so far is on disk.
-    pub fn reply_when_synced(&mut self, to: ReplyTo, answer: WardenAnswer) {
+    pub(crate) fn reply_when_synced(&mut self, to: ReplyTo, answer: WardenAnswer) {
         if self.journal.synced_seq == self.journal.head.seq {
             return self.reply(to, answer);
         }
@@ -168,7 +168,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Asks the daemon for the CPU use of the process `pid`, for the challenge `nonce`. With `drain_inputs_first`, the
     /// daemon passes on all queued inputs before it replies, because the challenge's answer may be among them.
-    pub fn request_cpu_reading(&mut self, pid: u32, nonce: Nonce, drain_inputs_first: bool) {
+    pub(crate) fn request_cpu_reading(&mut self, pid: u32, nonce: Nonce, drain_inputs_first: bool) {
         self.effects.push(WardenEffect::ReadCpu { pid, nonce, hear_out: drain_inputs_first });
     }
 }

@@ -83,7 +83,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Stores a unit's state. Returns whether the episode now follows a new invocation, in a new round.
-    pub fn record_unit_state(&mut self, _: TrustedInput, name: &SubjectName, state: Option<UnitState>) -> bool {
+    pub(crate) fn record_unit_state(&mut self, _: TrustedInput, name: &SubjectName, state: Option<UnitState>) -> bool {
         let Some(subject) = self.subjects.get_mut(name) else { return false };
         subject.unit = state;
         let Some(unit) = state else { return false };
@@ -137,12 +137,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    pub fn running_challenge_mut(&mut self, name: &SubjectName) -> Option<&mut RunningChallenge> {
+    pub(crate) fn running_challenge_mut(&mut self, name: &SubjectName) -> Option<&mut RunningChallenge> {
         let EpisodeState::Challenged(challenged) = &mut self.subject_mut(name).state else { return None };
         Some(challenged)
     }
 
-    pub fn certified_fault_mut(&mut self, name: &SubjectName) -> Option<&mut CertifiedFault> {
+    pub(crate) fn certified_fault_mut(&mut self, name: &SubjectName) -> Option<&mut CertifiedFault> {
         let EpisodeState::Certified(certified) = &mut self.subject_mut(name).state else { return None };
         Some(certified)
     }

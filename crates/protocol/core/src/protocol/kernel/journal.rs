@@ -136,7 +136,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Records that all records up to `head` are on disk, and releases the effects that waited for them.
-    pub fn set_synced(&mut self, _: TrustedInput, head: JournalHead) {
+    pub(crate) fn set_synced(&mut self, _: TrustedInput, head: JournalHead) {
         let journal = &mut self.journal;
         journal.synced_seq = head.seq;
         journal.unsynced_since = (head.seq < journal.head.seq).then_some(self.now);
@@ -251,7 +251,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Verifies and decodes a receipt. Returns `None` unless this warden's key signed the receipt.
-    pub fn open_own_receipt(&self, envelope: &Envelope) -> Option<Verified<Receipt>> {
+    pub(crate) fn open_own_receipt(&self, envelope: &Envelope) -> Option<Verified<Receipt>> {
         let key = self.roster.verifying_key(self.key.public()).ok()?;
         envelope.open::<Receipt>(&key, &self.codec).ok()
     }

@@ -108,7 +108,7 @@ impl RepairLedger {
     }
 
     /// Restores a ledger from the journal. The repairs left are capped at the currently configured capacity.
-    pub fn from_entry(entry: &LedgerEntry, budget: &BudgetPolicy) -> Self {
+    pub(crate) fn from_entry(entry: &LedgerEntry, budget: &BudgetPolicy) -> Self {
         Self {
             tokens: entry.tokens.min(budget.capacity),
             spent_today: entry.spent_today,
@@ -231,7 +231,7 @@ impl RepairLedger {
     }
 
     /// Starts a cool-down twice as long as the last, without using the budget.
-    pub fn lengthen_cool_down(&mut self, timing: &Timing, total_uptime: Duration) {
+    pub(crate) fn lengthen_cool_down(&mut self, timing: &Timing, total_uptime: Duration) {
         self.cool_down = if self.cool_down.is_zero() { timing.cool_down } else { self.cool_down * 2 };
         self.cool_down = self.cool_down.min(timing.cool_down_max);
         self.cool_down_from = total_uptime;
@@ -239,7 +239,7 @@ impl RepairLedger {
 
     /// Doubles the cool-down after an ABORT, because an immediate retry would abort for the same cause. The cool-down
     /// is at least one second, even if cool-downs are disabled.
-    pub fn wait_after_abort(&mut self, timing: &Timing, total_uptime: Duration) {
+    pub(crate) fn wait_after_abort(&mut self, timing: &Timing, total_uptime: Duration) {
         self.lengthen_cool_down(timing, total_uptime);
         self.cool_down = self.cool_down.max(MIN_COOL_DOWN_AFTER_ABORT);
     }
@@ -326,7 +326,7 @@ impl RepairLedger {
     }
 
     /// When the next budget refill or ladder reset is due, measured as uptime summed over all boots.
-    pub fn earns_at(&self, budget: &BudgetPolicy, timing: &Timing) -> Option<Duration> {
+    pub(crate) fn earns_at(&self, budget: &BudgetPolicy, timing: &Timing) -> Option<Duration> {
         let reset = match self.healthy_since {
             Some(from) if self.needs_reset() => Some(from + timing.ladder_reset),
             _ => None,
@@ -340,7 +340,7 @@ impl RepairLedger {
     }
 
     /// Returns to the first repair step and clears the cool-down.
-    pub fn reset_ladder(&mut self) {
+    pub(crate) fn reset_ladder(&mut self) {
         self.reset_steps();
         self.cool_down = Duration::ZERO;
     }
@@ -357,12 +357,12 @@ impl RepairLedger {
     }
 
     /// Marks a repair step as tried.
-    pub fn try_rung(&mut self, rung: Rung) {
+    pub(crate) fn try_rung(&mut self, rung: Rung) {
         self.tried_steps |= 1_u32.checked_shl(rung.0).unwrap_or_default();
     }
 
     /// Marks a repair step as untried again, because it was cancelled before it changed anything.
-    pub fn untry_rung(&mut self, rung: Rung) {
+    pub(crate) fn untry_rung(&mut self, rung: Rung) {
         self.tried_steps &= !1_u32.checked_shl(rung.0).unwrap_or_default();
     }
 
@@ -388,7 +388,7 @@ impl RepairLedger {
     }
 
     /// Resets the count for the daily repair limit, and starts the next day at `total_uptime`.
-    pub fn begin_day(&mut self, total_uptime: Duration) {
+    pub(crate) fn begin_day(&mut self, total_uptime: Duration) {
         self.day_began = total_uptime;
         self.spent_today = 0;
         self.retries_today = 0;

@@ -85,7 +85,7 @@ pub struct FleetHold {
 
 /// The effect of an operator's command.
 #[derive(Debug)]
-pub enum AppliedOrder {
+pub(crate) enum AppliedOrder {
     /// This subject is now held. `None` means all subjects.
     Held(Option<SubjectName>),
     /// A longer hold is in force already, and stays.
@@ -99,7 +99,7 @@ pub enum AppliedOrder {
 
 /// Proof that the operator has just released one subject, or all. Proposers only get to borrow it.
 #[derive(Debug)]
-pub struct ReleaseProof(Option<SubjectName>);
+pub(crate) struct ReleaseProof(Option<SubjectName>);
 
 impl ReleaseProof {
     /// The subject that was released. `None` means all subjects.
@@ -126,12 +126,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Like [`Self::hold_on`], but ignores the fleet hold. The fleet hold is unsigned, so it may pause repairs but must
     /// not silence pages.
-    pub fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
+    pub(crate) fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
         self.hold_on_exactly(Some(name)).or_else(|| self.hold_on_exactly(None))
     }
 
     /// The hold on exactly this subject, or on all if that is `None`.
-    pub fn hold_on_exactly(&self, subject: Option<&SubjectName>) -> Option<&Hold> {
+    pub(crate) fn hold_on_exactly(&self, subject: Option<&SubjectName>) -> Option<&Hold> {
         self.holds.get(&subject.cloned()).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
@@ -139,7 +139,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.fleet_hold.as_ref().filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
-    pub fn set_fleet_hold(&mut self, _: TrustedInput, hold: Option<FleetHold>) {
+    pub(crate) fn set_fleet_hold(&mut self, _: TrustedInput, hold: Option<FleetHold>) {
         self.fleet_hold = hold.map(|FleetHold { reason, until }| Hold {
             owner: HoldOwner::Fleet,
             reason,
@@ -151,7 +151,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Journals and applies an operator's command. A hold is ignored if the existing one lasts longer. The journal must
     /// be usable.
-    pub fn apply_order(&mut self, _: TrustedInput, uid: u32, order: OperatorOrder, reason: String) -> AppliedOrder {
+    pub(crate) fn apply_order(
+        &mut self,
+        _: TrustedInput,
+        uid: u32,
+        order: OperatorOrder,
+        reason: String,
+    ) -> AppliedOrder {
         if let OperatorOrder::Hold { subject, until: Some(until) } = &order
             && let Some(existing) = self.hold_on_exactly(subject.as_ref())
             && self.hold_outlasts(existing, *until)
@@ -183,7 +189,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Journals that the operator lets a repair run without a fleet slot.
-    pub fn record_fleet_override(&mut self, _: TrustedInput, uid: u32, episode: EpisodeId, reason: &str) {
+    pub(crate) fn record_fleet_override(&mut self, _: TrustedInput, uid: u32, episode: EpisodeId, reason: &str) {
         self.append_order(uid, OperatorOrder::Approve { episode }, format!("fleet override: {reason}"), None);
     }
 
@@ -228,7 +234,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Applies a release to one subject's budget. If its repairs were paused, for the reason `paused_by`, it gets at
     /// least one more repair, and returns to its first step unless only the budget was spent. If they were not, a
     /// release of all subjects resets its daily count, and any other release does nothing.
-    pub fn release_budget(&mut self, release: &ReleaseProof, name: &SubjectName, paused_by: Option<HeldBy>) {
+    pub(crate) fn release_budget(&mut self, release: &ReleaseProof, name: &SubjectName, paused_by: Option<HeldBy>) {
         let total_uptime = self.total_uptime();
         let subject = self.subject_mut(name);
         if !release.covers(name) {
@@ -250,7 +256,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The subject that awaits approval in this episode, and the fault for which it does.
-    pub fn subject_awaiting_approval(&self, episode: EpisodeId) -> Option<(&SubjectRecord<P>, FaultClass)> {
+    pub(crate) fn subject_awaiting_approval(&self, episode: EpisodeId) -> Option<(&SubjectRecord<P>, FaultClass)> {
         self.subjects.values().find_map(|subject| match subject.state {
             EpisodeState::AwaitingApproval { class, .. } if subject.episode.id == episode => Some((subject, class)),
             _ => None,

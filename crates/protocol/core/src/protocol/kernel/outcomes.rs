@@ -62,7 +62,7 @@ pub struct NextRound {
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Handles the executor's result, and returns the step's end if the result completes it. Does nothing unless
     /// `attempt` is a ladder step that is being executed.
-    pub fn handle_step_result(
+    pub(crate) fn handle_step_result(
         &mut self,
         _: TrustedInput,
         attempt: Attempt,
@@ -86,7 +86,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Ends a ladder step as unconfirmed, because its result was lost. The action may or may not have run, and is not
     /// repeated.
-    pub fn handle_lost_step_result(&mut self, _: TrustedInput, attempt: Attempt, why: &str) -> Option<StepEnd> {
+    pub(crate) fn handle_lost_step_result(&mut self, _: TrustedInput, attempt: Attempt, why: &str) -> Option<StepEnd> {
         let name = &self.find_acting_subject(attempt, &ActionPhase::Executing)?.0.name.clone();
         self.end_step(name, ActionOutcome::Unconfirmed, why)
     }
@@ -137,7 +137,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Whether the subject's step has missed its deadline, or was begun by an earlier warden and can be judged now.
-    pub fn is_step_overdue(&self, subject: &SubjectRecord<P>) -> bool {
+    pub(crate) fn is_step_overdue(&self, subject: &SubjectRecord<P>) -> bool {
         if !self.journal.is_usable() {
             return false;
         }

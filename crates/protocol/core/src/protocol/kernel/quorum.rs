@@ -28,7 +28,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// All vendors but the subject's own. A vendor's model is never asked about that vendor's subjects.
-    pub fn vendors_except_own<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
+    pub(crate) fn vendors_except_own<'a>(&'a self, subject: &'a SubjectRecord<P>) -> EligibleVendors<'a> {
         EligibleVendors::except(&self.roster, subject.policy.vendor.as_ref())
     }
 
@@ -43,7 +43,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Counts the votes in `tally` that pass `test`.
-    pub fn count_votes(&self, tally: &VoteTally<'_>, test: impl Fn(&Vote) -> bool) -> VendorCount {
+    pub(crate) fn count_votes(&self, tally: &VoteTally<'_>, test: impl Fn(&Vote) -> bool) -> VendorCount {
         let votes = tally.votes.iter().filter(|vote| test(vote));
         let members = votes.filter_map(|vote| self.roster.member(&vote.header.persona));
         self.all_voters().count(members.map(|member| &member.vendor))
@@ -60,7 +60,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// The vendor of each agent whose latest verdict passes `test`, is fresh, and is about the unit's current
     /// invocation.
-    pub fn reporting_vendors<'a>(
+    pub(crate) fn reporting_vendors<'a>(
         &self,
         subject: &'a SubjectRecord<P>,
         test: impl Fn(&Attestation) -> bool,
@@ -75,7 +75,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Counts the vendors whose latest verdict passes `test`. A verdict authorises nothing, so none is excluded.
-    pub fn count_reporting_vendors(
+    pub(crate) fn count_reporting_vendors(
         &self,
         subject: &SubjectRecord<P>,
         test: impl Fn(&Attestation) -> bool,
@@ -88,7 +88,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.count_reporting_vendors(subject, test).is_quorum()
     }
 
-    pub fn quorum_reports_down(&self, subject: &SubjectRecord<P>, class: FaultClass) -> bool {
+    pub(crate) fn quorum_reports_down(&self, subject: &SubjectRecord<P>, class: FaultClass) -> bool {
         self.quorum_reports(subject, |verdict| verdict.repairable_fault() == Some(class))
     }
 }

@@ -194,7 +194,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Replies with the nonce that this process must sign in its session request.
-    pub fn issue_nonce(&mut self, _: TrustedInput, peer: &PeerFacts, reply: ReplyTo) {
+    pub(crate) fn issue_nonce(&mut self, _: TrustedInput, peer: &PeerFacts, reply: ReplyTo) {
         let answer = if let Some(damage) = &self.journal.damage {
             refused_answer("journal", format!("the journal is unusable: {damage}"))
         } else if self.journal.is_booted {

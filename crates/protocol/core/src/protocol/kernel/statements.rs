@@ -57,7 +57,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Verifies a heartbeat or a vote, and checks it for equivocation. It counts only if it is from its author's
     /// current session, names the warden's roster and policy, and its author is not quarantined.
-    pub fn handle_statement(&mut self, trusted: TrustedInput, envelope: &Envelope) {
+    pub(crate) fn handle_statement(&mut self, trusted: TrustedInput, envelope: &Envelope) {
         let (persona, statement) = match self.open_statement(envelope) {
             Ok(found) => found,
             Err((reason, persona)) => return self.report_rejection(reason, persona),
@@ -259,7 +259,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Verifies a proof of equivocation in full, whatever its source, and quarantines the signer.
-    pub fn handle_equivocation_proof(&mut self, _: TrustedInput, proof: EquivocationProof) {
+    pub(crate) fn handle_equivocation_proof(&mut self, _: TrustedInput, proof: EquivocationProof) {
         let proven = match proof.check(&self.roster, &self.codec) {
             Ok(proven) => proven,
             Err(error) => return self.report_rejection(error.rejection(), None),

@@ -32,7 +32,7 @@ impl StepKind {
 
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Whether fewer than f repairs are under way, where f is the number of faulty vendors tolerated (rule S5).
-    pub fn has_free_repair_slot(&self) -> bool {
+    pub(crate) fn has_free_repair_slot(&self) -> bool {
         let steps = self.subjects.values().filter(|subject| subject.state.holds_slot(self.now)).count();
         let commands = usize::from(self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout));
         steps + commands < self.roster.f()
@@ -165,7 +165,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Finds the subject that is running the step `attempt`, if that step is in this phase.
-    pub fn find_acting_subject(
+    pub(crate) fn find_acting_subject(
         &self,
         attempt: Attempt,
         phase: &ActionPhase,
@@ -182,7 +182,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// proposer has set `is_vetoed`, aborts the step and returns its end.
     ///
     /// The state is not stored, because systemd's signals may already have delivered a newer one.
-    pub fn permit_or_abort_step(
+    pub(crate) fn permit_or_abort_step(
         &mut self,
         _: TrustedInput,
         attempt: Attempt,

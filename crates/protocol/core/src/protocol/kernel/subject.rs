@@ -75,12 +75,12 @@ impl<P> SubjectRecord<P> {
     }
 
     /// The numbers of the ladder's steps.
-    pub fn step_numbers(&self) -> impl Iterator<Item = Rung> + use<P> {
+    pub(crate) fn step_numbers(&self) -> impl Iterator<Item = Rung> + use<P> {
         (0..).map(Rung).take(self.policy.ladder.len())
     }
 
     /// The kind of action that this step runs. A step past the end of the ladder counts as a page.
-    pub fn action_kind(&self, number: Rung) -> ActionKind {
+    pub(crate) fn action_kind(&self, number: Rung) -> ActionKind {
         self.step(number).map_or(ActionKind::Page, |step| step.action.kind())
     }
 
@@ -91,11 +91,11 @@ impl<P> SubjectRecord<P> {
     }
 
     /// Whether no repair step is left to try.
-    pub fn is_ladder_spent(&self) -> bool {
+    pub(crate) fn is_ladder_spent(&self) -> bool {
         self.ledger.exhausted || self.step(self.ledger.rung).is_none()
     }
 
-    pub fn is_unit_failed(&self) -> bool {
+    pub(crate) fn is_unit_failed(&self) -> bool {
         self.unit.is_some_and(|unit| unit.activity == Activity::Failed)
     }
 
@@ -103,7 +103,7 @@ impl<P> SubjectRecord<P> {
     ///
     /// That includes a unit whose state is unknown, because no unit can be read while systemd reloads. It excludes k3s,
     /// whose ladder handles a start that hangs.
-    pub fn may_have_systemd_job(&self) -> bool {
+    pub(crate) fn may_have_systemd_job(&self) -> bool {
         self.policy.kind != SubjectKind::K3s && self.unit.is_none_or(|unit| unit.job_pending && !unit.is_running())
     }
 }
@@ -117,12 +117,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.subjects.get_mut(name).expect("callers pass a configured subject")
     }
 
-    pub fn proposer_state_mut(&mut self, name: &SubjectName) -> &mut P {
+    pub(crate) fn proposer_state_mut(&mut self, name: &SubjectName) -> &mut P {
         &mut self.subject_mut(name).proposer
     }
 
     /// The proposers' state for each subject, in the order of [`Self::subjects`].
-    pub fn proposer_states_mut(&mut self) -> impl Iterator<Item = &mut P> {
+    pub(crate) fn proposer_states_mut(&mut self) -> impl Iterator<Item = &mut P> {
         self.subjects.values_mut().map(|subject| &mut subject.proposer)
     }
 
@@ -136,7 +136,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Whether the subject is held, or its unit is stopped, disabled or masked.
-    pub fn is_held_or_stopped(&self, subject: &SubjectRecord<P>) -> bool {
+    pub(crate) fn is_held_or_stopped(&self, subject: &SubjectRecord<P>) -> bool {
         self.hold_on(&subject.name).is_some() || matches!(self.unit_reading(subject), Some(UnitReading::Operator(_)))
     }
 
@@ -151,7 +151,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Whether the subject is in a crash loop that the agents can report, which they do for plain units.
-    pub fn is_crash_looping_service(&self, subject: &SubjectRecord<P>) -> bool {
+    pub(crate) fn is_crash_looping_service(&self, subject: &SubjectRecord<P>) -> bool {
         subject.policy.kind == SubjectKind::Unit && !subject.is_unit_failed() && self.is_crash_looping(subject)
     }
 }

@@ -91,7 +91,7 @@ impl RunbookStore {
     }
 
     /// The runbook whose command is running for `subject`, or for any subject if that is `None`.
-    pub fn running_runbook(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
+    pub(crate) fn running_runbook(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
         let transaction = self.saved.running_transaction()?;
         let is_for_subject = subject.is_none_or(|subject| *subject == transaction.runbook.subject);
         if self.command.is_some() && is_for_subject { Some(&transaction.runbook) } else { None }
@@ -134,7 +134,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether a runbook's step or undo must wait. The node runs one command at a time, so runbooks take at most one
     /// slot. A command whose result was lost counts too.
-    pub fn is_busy_for_command(&self, subject: &SubjectRecord<P>) -> bool {
+    pub(crate) fn is_busy_for_command(&self, subject: &SubjectRecord<P>) -> bool {
         self.is_busy(subject) || self.runbooks.command.is_some() || self.now < self.runbooks.interrupted_until
     }
 
@@ -208,7 +208,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Stores the operator's order until a proposer asks to carry it out or to drop it.
-    pub fn store_runbook_order(&mut self, _: TrustedInput, order: RunbookOrder) {
+    pub(crate) fn store_runbook_order(&mut self, _: TrustedInput, order: RunbookOrder) {
         self.runbooks.operator_order = Some((order, self.now));
     }
 
@@ -332,7 +332,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Ends a transaction whose undo has failed. Holds its subject, because other repairs do not expect a partly undone
     /// step.
-    pub fn give_up_undo(&mut self, runbook: &str) {
+    pub(crate) fn give_up_undo(&mut self, runbook: &str) {
         if let Some(subject) = self.close_runbook(runbook) {
             self.hold_until_released(&subject, format!("the undo of runbook {runbook} failed"));
         }

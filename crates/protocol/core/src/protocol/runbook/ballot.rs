@@ -96,7 +96,7 @@ impl RunbookBallot {
 
     /// The name of the first field that stops this ballot from counting for `motion`, or `None` if the ballot counts.
     /// Both the warden and the offline receipt check call this.
-    pub fn mismatched_field(&self, motion: &RunbookMotion<'_>) -> Option<&'static str> {
+    pub(crate) fn mismatched_field(&self, motion: &RunbookMotion<'_>) -> Option<&'static str> {
         let RunbookMotion { runbook, terms, .. } = motion;
         let chooses_runbook = |answer: &ModelAnswer| {
             Some(&answer.question) == terms.question.as_ref() && answer.runbook.as_ref() == Some(&runbook.name)
@@ -135,7 +135,7 @@ fn incarnation_text(incarnation: Incarnation) -> String {
 
 /// A proposal to start one runbook. Only ballots that match it count.
 #[derive(Clone, Copy, Debug)]
-pub struct RunbookMotion<'a> {
+pub(crate) struct RunbookMotion<'a> {
     pub runbook: &'a Runbook,
     pub index: usize,
     pub terms: &'a BallotTerms,

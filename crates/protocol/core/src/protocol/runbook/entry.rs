@@ -86,7 +86,7 @@ pub struct RunbookOrder {
 
 impl RunbookEntry {
     /// Whether a receipt has a runbook part, even one that this version cannot read.
-    pub fn is_in_receipt(receipt: &Envelope) -> bool {
+    pub(crate) fn is_in_receipt(receipt: &Envelope) -> bool {
         receipt.payload.starts_with(&TAG)
     }
 

@@ -26,7 +26,7 @@ const MAX_SAMPLE: Duration = Duration::from_secs(2);
 
 /// The subject's health at one moment of a verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum SampledHealth {
+pub(crate) enum SampledHealth {
     /// A quorum reports that the subject works.
     Healthy,
     Unknown,
@@ -38,7 +38,7 @@ pub enum SampledHealth {
 
 /// What the warden knows of the subject at one moment of a verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct VerificationSample {
+pub(crate) struct VerificationSample {
     pub health: SampledHealth,
     /// systemd's count of automatic restarts, which reveals a crash between two verdicts.
     pub restarts: Option<u32>,
@@ -57,7 +57,7 @@ impl VerificationSample {
 
 /// What the verification of a runbook's step has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VerificationResult {
+pub(crate) enum VerificationResult {
     /// The subject has been healthy for long enough.
     Keep,
     /// The subject stays down or keeps failing.

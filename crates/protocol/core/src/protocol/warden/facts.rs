@@ -330,7 +330,7 @@ pub enum RepairObstacle {
 
 impl RepairObstacle {
     /// Whether the subject may work again without a person.
-    pub fn may_clear_by_itself(&self) -> bool {
+    pub(crate) fn may_clear_by_itself(&self) -> bool {
         match self {
             Self::Environment { reason, .. } => {
                 use Reason::{Quota, TickHollow, TickNotStarted, TickTimeout, VendorDown, VendorSilent};

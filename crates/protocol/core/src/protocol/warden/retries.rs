@@ -57,7 +57,7 @@ pub enum RetryOutlook {
 }
 
 impl RetryOutlook {
-    pub const fn next_attempt(self) -> Option<Timestamp> {
+    pub(crate) const fn next_attempt(self) -> Option<Timestamp> {
         match self {
             Self::Retry(at) | Self::SystemdRestarts(at) | Self::Refill(at) => Some(at),
             Self::NoBudget(_) | Self::NeedsOperator => None,

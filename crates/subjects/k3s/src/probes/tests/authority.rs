@@ -9,7 +9,7 @@ pub const END: u64 = 3_976_214_400;
 /// The expiry date given to test certificates that must already be expired: 1 January 2021.
 pub(crate) const PAST: u64 = 1_609_459_200;
 
-pub struct Authority {
+pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pub pem: String,
     pub der: Vec<u8>,

@@ -78,7 +78,7 @@ pub struct WhenFragment {
 }
 
 /// An enum whose values are written as keywords.
-pub trait Vocabulary: Copy + 'static {
+pub(crate) trait Vocabulary: Copy + 'static {
     /// Each keyword with its value, in the order in which errors list them.
     fn words() -> impl Iterator<Item = (&'static str, Self)>;
 
@@ -487,7 +487,7 @@ pub enum RoleWord {
 }
 
 impl RoleWord {
-    pub const fn to_role(self) -> NodeRole {
+    pub(crate) const fn to_role(self) -> NodeRole {
         match self {
             Self::Server => NodeRole::Server,
             Self::Agent => NodeRole::Agent,

@@ -109,7 +109,7 @@ impl RuleConditions {
     }
 
     /// Whether any condition depends on the fatal line in k3s's log.
-    pub fn asks_last_words(&self) -> bool {
+    pub(crate) fn asks_last_words(&self) -> bool {
         self.fatal.is_some() || self.fatal_line == Some(true) || self.same_fatal.is_some()
     }
 

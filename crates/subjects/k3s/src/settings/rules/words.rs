@@ -74,7 +74,7 @@ impl UnitWord {
     }
 
     /// The keyword for a unit in this `state`, which `reading` classifies.
-    pub fn from_state(state: &UnitState, reading: UnitReading) -> Self {
+    pub(crate) fn from_state(state: &UnitState, reading: UnitReading) -> Self {
         if let UnitReading::Operator(reason) = reading {
             return match reason {
                 Reason::Masked => Self::Masked,

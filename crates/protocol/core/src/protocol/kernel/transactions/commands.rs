@@ -147,7 +147,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Ends the running command with the executor's result. Does nothing if `attempt` is not that command.
-    pub fn handle_command_result(
+    pub(crate) fn handle_command_result(
         &mut self,
         _: TrustedInput,
         attempt: Attempt,
