@@ -23,9 +23,6 @@ rec {
     riven = { vendor = "xai-grok"; };
   };
 
-  # They also apply while `page` is null.
-  pageDefaults = { severities = cfg.recommended; digest = if cfg.recommended then "08:00" else null; };
-
   enabledNames = builtins.attrNames (filterAttrs (_: yes: yes) cfg.enable);
   personas = filterAttrs (name: _: cfg.enable.${name} or false) cfg.personas;
   names = builtins.attrNames personas;

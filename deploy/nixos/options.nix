@@ -1,5 +1,5 @@
 # The options below `zeta.bft`. `builtIn` holds the declared personas. `k3sFlags` and `metrics` come from the files of those names.
-{ config, lib, pkgs, builtIn, k3sFlags, metrics, defaultNode, pageDefaults }:
+{ config, lib, pkgs, builtIn, k3sFlags, metrics, defaultNode }:
 
 let
   inherit (lib) literalExpression mkDefault mkEnableOption mkIf mkOption optional types;
@@ -40,7 +40,7 @@ let
   };
   ladder = nullable (types.listOf rung) "The repair steps, in order. Null selects the default ladder.";
   budget = mkOption {
-    type = types.attrsOf (types.oneOf [ types.int types.str ]);
+    type = types.attrsOf (types.oneOf [ types.int types.str types.bool ]);
     default = { };
     example = { capacity = 5; refill = "30m"; per_day = 12; };
     description = "Limits on how often the subject is repaired.";
@@ -78,23 +78,15 @@ let
     else if user != "zeta-${name}" && declared != "/var/empty" then declared
     else "/var/lib/zeta/${name}";
 
-  # With `brief`, a preset's default prompt asks only for a report.
-  onlyReports = p: p.brief == true && p.prompt == null && p.command == null && builtins.elem p.permissions [ null "default" ];
-
   personaOptions = { name, config, ... }: {
-    # Without `harness` the defaults have no rollback, so that an unchanged configuration keeps its policy digest.
-    config = {
-      command = mkIf (config.harness != null || builtIn ? ${name}.command)
-        (mkDefault (if config.harness != null then null else builtIn.${name}.command));
-      ladder = mkIf (config.harness != null)
-        (mkDefault (map (action: { inherit action; }) [ "restart" "reset-failed" "rollback" "page" ]));
-    };
+    config.command = mkIf (config.harness != null || builtIn ? ${name}.command)
+      (mkDefault (if config.harness != null then null else builtIn.${name}.command));
     options = {
       vendor = required types.str "The vendor of the model. Each vendor has one vote.";
       stopped = option types.bool false
         "Keeps the persona's wrapper stopped, also after a reboot. It is not repaired and does not page. Its agent still votes.";
       command = nullable strings "The command of one tick. No shell is used.";
-      harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command and adds `rollback` to the default ladder.";
+      harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command.";
       model = nullable types.str "With `harness`: the model.";
       prompt = nullable types.str "With `harness`: the prompt of every tick.";
       brief = nullable types.bool "With `harness`: adds the node's status and faults to the prompt, and makes a report on them the default prompt.";
@@ -108,7 +100,7 @@ let
       settingsFiles = nullable strings "Settings files that `rollback` restores, in addition to the preset's.";
       when = nullable strings "A command that runs before each tick. Exit status 1 skips the model.";
       progress = nullable toml.type "The `command` whose output shows progress, and `stalled_after`. See docs/vendor-clis.md.";
-      limits = nullable toml.type "`ticks_per_day`, `tokens_per_day` (without cache reads) and `cost_usd_per_day`.";
+      limits = nullable toml.type "`ticks_per_day`, `tokens_per_day` (without cache reads), `cost_usd_per_day` and `usd_per_million_tokens`.";
       probe = nullable strings "A command that checks whether the CLI starts. The default is the CLI's version command.";
       user = derived types.str (if cfg.user == null then "zeta-${name}" else cfg.user) ''config.zeta.bft.user, or "zeta-<persona>"''
         "The user that runs the persona. This module declares `zeta-<persona>`; declare any other user yourself.";
@@ -123,8 +115,7 @@ let
         "The absolute path of a file of NAME=value lines, such as API keys. It is read after /etc/zeta-bft/env/<persona>.";
       path = option packages [ ] "Packages at the front of the persona's PATH, such as its CLI. `zeta-<persona>` also has them in a login shell.";
       tickIntervalSec = inherited "tickIntervalSec" types.ints.positive "Seconds between the end of a tick and the next.";
-      tickLimit = derived duration (if cfg.recommended && onlyReports config then "10m" else "30m")
-        ''"30m", or with `recommended` "10m" for a persona that only reports'' "A tick is killed after this time.";
+      tickLimit = option duration "30m" "A tick is killed after this time.";
       memoryMax = inherited "memoryMax" types.str "The memory limit of the wrapper and its tick.";
       cpuQuota = inherited "cpuQuota" types.str "The CPU limit. 200% is two cores.";
       restartSec = inherited "restartSec" types.ints.unsigned "Seconds before systemd restarts the wrapper, if the committee has not.";
@@ -141,6 +132,7 @@ let
       unit = nullable unitName "The subject's systemd service.";
       user = nullable types.str "The user that its main process must run as.";
       exit0 = nullable (types.enum [ "operator" "fault" ]) "Whether exit status 0 is a deliberate stop or a fault.";
+      rerun_failed_job = nullable types.bool "Whether a timer's job that has failed is run again before its next turn.";
       probe = nullable (types.attrsOf toml.type) "A unit's health probe: `http`, `tcp` or `exec`, with the keys of `[subjects.NAME.probe]`.";
       rungWritePaths = derived (types.listOf types.path)
         (optional (!lib.hasSuffix "/agent" name) (if config.data_dir != null then config.data_dir else "/var/lib/rancher/k3s"))
@@ -177,9 +169,6 @@ let
 in
 {
   active = mkEnableOption "zeta-bft with the personas otto, lior and vera";
-  recommended = option types.bool false
-    ("Sets the defaults that `zeta-bft init` writes on Debian: `page.severities`, `page.digest`, and a `tickLimit` of 10 minutes for a "
-      + "persona that only reports. Pages that can wait become warnings, so your routes must match that severity.");
   enable = mkOption {
     type = types.attrsOf types.bool;
     default = { };
@@ -261,11 +250,8 @@ in
             "telegram-url" "pagerduty-url" "pagerduty-token" "heartbeat-url" "command-token"
           ]
           (name: nullable types.str "A file outside the Nix store, in place of /etc/zeta-bft/keys/page-${name}.");
-        severities = derived types.bool pageDefaults.severities "config.zeta.bft.recommended"
-          ("Whether a page that can wait has the severity `warning` instead of `critical`. These causes page only with it: `unit_failed`, "
-            + "`disk_low`, `disk_read_only`, `unclean_boot`, `cluster_dns`, `k3s_tunnel`, `k3s_peer` and `k3s_rolled_back`.");
-        digest = derived (types.nullOr types.str) pageDefaults.digest ''if config.zeta.bft.recommended then "08:00" else null''
-          "The local time of day at which the daily digest is sent.";
+        severities = option types.bool true "Whether a page that can wait has the severity `warning`. Otherwise every page is `critical`.";
+        digest = option (types.nullOr types.str) "08:00" "The local time of day at which the daily digest is sent. \"off\" or null turns it off.";
         webhookDigest = nullable types.bool "Whether the webhook gets the daily digest.";
         commandDigest = nullable types.bool "Whether the command gets the daily digest.";
         commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";

@@ -32,7 +32,6 @@ let
     budget = if s.budget == { } then null else s.budget;
   });
 
-  inherit (if cfg.page == null then node.pageDefaults else cfg.page) severities digest;
   pageTable = without null (builtins.removeAttrs cfg.page [
     "path" "secrets" "severities" "digest" "webhookDigest" "commandDigest" "commandResolved" "heartbeatInterval"
   ] // {
@@ -59,8 +58,10 @@ in
 // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
 // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
 // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
-// optionalAttrs severities { page_severities = true; }
-// optionalAttrs (digest != null) { page_digest = digest; }
+// optionalAttrs (cfg.page != null) {
+  page_severities = cfg.page.severities;
+  page_digest = if cfg.page.digest == null then "off" else cfg.page.digest;
+}
 // optionalAttrs hasPageTable { page = pageTable; }
 // optionalAttrs (cfg.diagnosis != null) {
   diagnosis = without null {

@@ -33,7 +33,12 @@ let
   homeless = filterAttrs (name: p: p.user != own name && p.home == "/var/lib/zeta/${name}") personas;
 in
 {
-  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags metrics pageDefaults; }
+  imports = [
+    (lib.mkRemovedOptionModule [ "zeta" "bft" "recommended" ] ("Severities and the daily digest are now on by default. "
+      + "zeta.bft.personas.NAME.tickLimit returns to 30m; set it to \"10m\" for a persona that only reports."))
+  ];
+
+  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags metrics; }
     // { fleet = fleet.options; };
   options.zeta.guardPosts = posts.options.guardPosts;
   options.zeta.guardPostScheduler = posts.options.guardPostScheduler;

@@ -288,7 +288,7 @@ spec:
             summary: "{{ $labels.node }}: work, repairs or pages are failing; run zeta-bft status there"
             runbook_url: docs/operations.md#zetabftnodeerror
 
-        # The causes that need `page_severities`. The node counts its pages even if it has no destination for them.
+        # The warnings about the node's units, disks and cluster. The node counts its pages even if it has no destination for them.
         # An unclean boot is counted before the first scrape, so after a long outage no increase shows it.
         - alert: ZetaBftNodeWarning
           expr: >-

@@ -70,8 +70,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("note: {id}: {message}");
         }
     }
-    for note in clis::cli_setup_notes(&settings).into_iter().chain(config::limits::ineffective_limit_notes(&settings)) {
+    for note in clis::cli_setup_notes(&settings) {
         complain!("note: {note}");
+    }
+    for limit in config::limits::list_unmeasured(&settings) {
+        complain!("warning: {}, so no model runs", limit.text);
+        complain!("  fix: {}", limit.fix);
     }
     for (family, text) in clis::shared_model_family_warnings(&settings) {
         complain!("warning: {family}: {text}");

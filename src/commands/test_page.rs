@@ -61,7 +61,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     if args.digest && page.digest_time.is_none() {
         let setting = current_platform().setting_name("`page_digest` at the top of node.toml", "page.digest");
-        complain!("warning: no digest is sent daily; set {setting}");
+        complain!("warning: no digest is sent daily; set a time in {setting}");
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
         let table = format!("[page] in {}", paths.node_toml().display());

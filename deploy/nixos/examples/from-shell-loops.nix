@@ -1,5 +1,5 @@
 # Replaces the shell loops of zeta.aiAgents with zeta-bft. Import it on servers and workers alike.
-# Also set zeta.bft.recommended and a page destination, as "Moving from zeta.aiAgents" in the module's manual shows.
+# Also set a page destination, as "Moving from zeta.aiAgents" in the module's manual shows.
 { config, lib, ... }:
 
 let
@@ -25,7 +25,7 @@ in
 
     personas = lib.mapAttrs
       (_: harness: {
-        inherit harness;    # turns on the rollback of a bad CLI release
+        inherit harness;
         prompt = "<<autonomous-loop>>";    # without it, agy and codex are asked for a health report
         # No quietInterval: these ticks work on the checkout, and it would skip that work while the node is healthy.
         limits.ticks_per_day = lib.mkDefault 500;    # of up to 1,440; then it rests until 00:00 UTC

@@ -31,6 +31,9 @@ pub(super) struct Args {
     #[arg(long, value_name = "TEXT", value_parser = unescape, allow_hyphen_values = true)]
     #[arg(requires = "tcp", conflicts_with_all = ["http", "command"])]
     expect: Option<String>,
+    /// Restart the service also when it answers the probe with an error, such as HTTP 500. Without this, that only pages.
+    #[arg(long, requires = "probe")]
+    restart_on_error: bool,
     /// The subject's name [default: from the unit's name].
     #[arg(long, value_parser = |name: &str| PersonaId::new(name).map(|name| SubjectName::wrapper(&name)))]
     name: Option<SubjectName>,
@@ -87,7 +90,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         restart_prevent_exit_status: final_exits,
     } = guardable::find_guardable_service(typed)?;
     let name = choose_subject_name(&settings, &unit, args.name.as_ref())?;
-    let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
+    let subject = NewSubject {
+        name: name.clone(),
+        unit: unit.clone(),
+        probe: args.requested_probe()?,
+        restarts_on_error: args.restart_on_error,
+    };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
     let exit_zero = settings.policy.subject(&name).map(|subject| subject.exit_zero);
     let is_declared_daemon = exit_zero == Some(ExitZero::Fault) && !is_oneshot;

@@ -29,7 +29,6 @@ pub fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettin
     WardenSettings {
         paths: node.paths,
         policy: node.policy,
-        default_limits: node.default_limits,
         has_fixed_repeats: node.has_fixed_repeats,
         isolation: node.isolation,
         metrics_address: node.warden_metrics,

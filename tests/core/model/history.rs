@@ -295,7 +295,7 @@ impl History {
             self.broken("S6", format!("{subject} is repaired again {:?} later", intent.at.saturating_since(last)));
         }
         let all: u32 = self.spent.values().map(|(spent, _)| spent).sum();
-        if all >= scope.truth.policy.node_per_day {
+        if scope.truth.policy.node_per_day.is_some_and(|limit| all >= limit) {
             self.broken("S6", format!("repair {} on the node", all + 1));
         }
 

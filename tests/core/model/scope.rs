@@ -11,7 +11,6 @@ use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass};
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
-    WrittenKeys,
 };
 use zeta_bft_core::protocol::roster::{Member, Roster, RosterStatement};
 use zeta_bft_core::protocol::signing::SigningKey;
@@ -230,8 +229,8 @@ pub fn wrapper(name: &str) -> SubjectPolicy {
         uid: None,
         exit_zero: ExitZero::Operator,
         ladder: rungs(&[Action::Restart, Action::ResetFailed]),
-        budget: BudgetPolicy { capacity: 3, refill: 100_000 * S, per_day: 3 },
-        written_keys: WrittenKeys::ALL,
+        budget: BudgetPolicy { capacity: 3, refill: 100_000 * S, per_day: 3, ..zeta_bft_core::fixture::CAPPED_BUDGET },
+        rules: zeta_bft_core::fixture::EAGER_RULES,
     }
 }
 
@@ -274,7 +273,7 @@ fn policy() -> Policy {
         digest: Digest::sha256(b"policy"),
         mode: Mode::Act,
         subjects: [(subject("db"), unit), (subject("otto"), wrapper("otto"))].into(),
-        node_per_day: 9,
+        node_per_day: Some(9),
         drill: false,
         timing,
     }

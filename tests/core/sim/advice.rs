@@ -67,7 +67,7 @@ impl Run {
         }
         if seed % 10 == 8 {
             plan.default_limits = false;
-            plan.policy.node_per_day = 3;
+            plan.policy.node_per_day = Some(3);
         }
 
         let mut world = World::new(seed, plan);

@@ -67,7 +67,6 @@ impl Run {
         k3s.kind = SubjectKind::K3s;
         k3s.ladder = actions.map(|action| RungPolicy { action, consent: Consent::Quorum }).into();
         k3s.budget = if has_default_budget { Policy::K3S_BUDGET } else { Policy::DRILL_BUDGET };
-        setup.policy.node_per_day = 1000;
 
         let judge = Judge::new(k3s.budget.capacity);
         Self { node: Node::new(setup), rng: Rng::new(seed), name, judge }

@@ -17,7 +17,6 @@ use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
-    WrittenKeys,
 };
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 
@@ -157,7 +156,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
                 exit_zero: ExitZero::Fault,
                 ladder: Policy::persona_ladder(),
                 budget,
-                written_keys: WrittenKeys::ALL,
+                rules: zeta_bft_core::fixture::EAGER_RULES,
             };
             subjects.insert(name, subject);
         }
@@ -177,7 +176,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
         exit_zero: ExitZero::Operator,
         ladder,
         budget,
-        written_keys: WrittenKeys::ALL,
+        rules: zeta_bft_core::fixture::EAGER_RULES,
     };
 
     let k3s_policy = SubjectPolicy {
@@ -194,7 +193,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
         digest: Digest::sha256(b"the simulator's policy"),
         mode,
         subjects,
-        node_per_day,
+        node_per_day: Some(node_per_day),
         drill: false,
         timing: timing(),
     }
@@ -203,7 +202,12 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
 impl Plan {
     /// A plan with no faults, for tests that inject their own.
     pub fn calm(personas: usize) -> Self {
-        let budget = BudgetPolicy { capacity: 5, refill: Duration::from_secs(5), per_day: 12 };
+        let budget = BudgetPolicy {
+            capacity: 5,
+            refill: Duration::from_secs(5),
+            per_day: 12,
+            ..zeta_bft_core::fixture::CAPPED_BUDGET
+        };
         let f = u32::try_from((personas - 1) / 2).expect("few personas");
         Self {
             personas,
@@ -245,6 +249,7 @@ impl Plan {
             capacity: 1 + u32::try_from(rng.below(5)).unwrap_or(0),
             refill: rng.ms(2000, 20_000),
             per_day: 3 + u32::try_from(rng.below(10)).unwrap_or(0),
+            ..zeta_bft_core::fixture::CAPPED_BUDGET
         };
         let mode = if rng.chance(6) { Mode::Observe } else { Mode::Act };
         let node_per_day = if rng.chance(20) { 6 } else { 60 };

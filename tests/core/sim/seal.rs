@@ -65,9 +65,8 @@ fn random_proposals_of_runbooks_break_no_safety_rule() {
         let mut rng = Rng::new(seed);
         let mut setup = random_setup(&mut rng);
         setup.has_pager = false;
-        setup.policy.node_per_day = PER_DAY as u32;
-        // Only a written limit covers repairs. Preventive runbooks have a limit of their own.
-        setup.default_limits.is_node_limit_default = setup.fault.is_none();
+        // Preventive runbooks have a limit of their own, also on a node without one.
+        setup.policy.node_per_day = setup.fault.is_some().then_some(PER_DAY as u32);
 
         let mut node = Node::new(setup);
         node.step_machine = proposer::start(seed);

@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::evidence::{
     Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, JobTrouble, LastExit, Reason, RunLimit,
     StopStage, UnitContext, UnitNote, UnitState, Verdict,
 };
-use zeta_bft_core::protocol::policy::{Mode, WrittenKeys};
+use zeta_bft_core::protocol::policy::{Mode, RepairRules};
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
@@ -58,7 +58,7 @@ impl Run {
         let mut rng = Rng::new(seed);
         let mut setup = Setup::new(ChosenBy::Check, &[]);
         setup.policy.mode = *rng.pick(&[Mode::Act, Mode::Observe]);
-        setup.policy.subjects.values_mut().for_each(|subject| subject.written_keys = WrittenKeys::default());
+        setup.policy.subjects.values_mut().for_each(|subject| subject.rules = RepairRules::default());
 
         let name = subject(SUBJECTS[rng.index(SUBJECTS.len())]);
         let (is_silent, is_held, unproven, blind) = Default::default();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_agent::metrics::AgentMetrics;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
-use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
+use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing};
 use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
@@ -89,7 +89,7 @@ fn policy() -> Policy {
         exit_zero: ExitZero::Fault,
         ladder: Policy::persona_ladder(),
         budget: Policy::PERSONA_BUDGET,
-        written_keys: WrittenKeys::ALL,
+        rules: zeta_bft_core::fixture::EAGER_RULES,
     };
     let subjects = personas()
         .into_iter()
@@ -104,7 +104,7 @@ fn policy() -> Policy {
         digest: Digest::default(),
         mode: Mode::Act,
         subjects,
-        node_per_day: Policy::NODE_PER_DAY,
+        node_per_day: Some(30),
         drill: false,
         timing: Timing::default(),
     }

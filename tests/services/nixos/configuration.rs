@@ -171,7 +171,7 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     let shipped = std::fs::read_to_string(repository().join("deploy/node.toml")).unwrap();
     let plain = settings(&node("{ zeta.bft.active = true; }").node_toml());
     let otto = &plain.policy.subjects[&SubjectName::new("otto").unwrap()];
-    assert_eq!(otto.ladder, zeta_bft_core::protocol::policy::Policy::persona_ladder(), "no rollback without `harness`");
+    assert!(matches!(otto.ladder[2].action, Action::Rollback { .. }), "the default command runs claude");
     let commands: Vec<_> = plain.personas.values().map(|persona| persona.command[..2].join(" ")).collect();
     assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
     let presets = r#"{ zeta.bft = { active = true; node = "node";
@@ -234,7 +234,7 @@ fn every_nix_option_reaches_the_parsed_settings() {
     assert_eq!((k3s.faults[0].name.as_str(), &k3s.ignored[..]), ("ours", &["ping-fails".to_owned()][..]));
     assert_eq!(subject("tunnel").unit, "tunnel.service");
     assert_eq!(subject("tunnel").ladder[0].action, Action::MoveAside { path: "/var/lib/rancher/k3s/agent/x".into() });
-    assert_eq!(settings.policy.node_per_day, 25);
+    assert_eq!(settings.policy.node_per_day, Some(25));
     assert_eq!(settings.policy.timing.hang.patience, Duration::from_millis(700));
     assert_eq!(settings.page.command.unwrap().limit, Duration::from_secs(30));
     let tcp = &settings.tcp[&PersonaId::new("otto").unwrap()];

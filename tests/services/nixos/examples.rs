@@ -33,16 +33,6 @@ fn the_manual_includes_the_example_of_separate_users() {
 }
 
 #[test]
-fn every_snippet_that_sets_up_a_node_sets_recommended() {
-    let manual = manual();
-    let snippets = manual.split("```nix\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let set_ups: Vec<_> = snippets.filter(|text| text.contains("active = true") || text.contains("imports")).collect();
-
-    assert_eq!(set_ups.len(), 2, "{set_ups:?}");
-    assert!(set_ups.iter().all(|text| text.contains("recommended = true;")), "{set_ups:?}");
-}
-
-#[test]
 fn the_migration_guides_snippet_repairs_pages_and_watches_progress() {
     let manual = manual();
     let snippet = manual.split("```").find(|text| text.contains("./from-shell-loops.nix")).unwrap();
@@ -75,7 +65,7 @@ fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
         let kept = ["User", "Group", "WorkingDirectory", "PrivateTmp"].map(|key| service[key].as_str().unwrap());
         assert_eq!(kept, ["zeta", "users", "/home/zeta/Zeta", "no"]);
         assert_eq!(node.environment(&name, "HOME"), "/home/zeta");
-        assert_eq!(node.0["settings"]["personas"][persona]["ladder"][2], json!({ "action": "rollback" }));
+        assert!(node.0["settings"]["personas"][persona]["ladder"].is_null(), "the default ladder has `rollback`");
     }
 
     assert_eq!(node.0["settings"]["mode"], "observe");

@@ -77,6 +77,6 @@ fn the_manuals_examples_evaluate() {
     assert_eq!(installed.environment("zeta-lior", "GEMINI_CLI_TRUST_WORKSPACE"), "true");
     let first = settings(&installed.node_toml());
     assert_eq!((first.personas.len(), first.k3s.len()), (3, 1));
-    assert_eq!(installed.0["settings"]["page_severities"], true);
+    assert!(first.page.has_severities);
     assert_eq!(installed.0["settings"]["personas"]["otto"]["tick_limit"], "10m");
 }

@@ -202,6 +202,14 @@ let
       default = false;
       description = "Whether to enable ${what}.";
     };
+    mkRemovedOptionModule = path: advice: { config, ... }: {
+      options = foldl' (inner: name: { ${name} = inner; }) (lib.mkOption { type = types.nullOr types.bool; default = null; internal = true; })
+        (foldl' (reversed: name: [ name ] ++ reversed) [ ] path);
+      config.assertions = [{
+        assertion = foldl' (set: name: set.${name}) config path == null;
+        message = "`${showPath path}' was removed. ${advice}";
+      }];
+    };
     literalExpression = text: { _type = "literalExpression"; inherit text; };
     evalModules = { modules, specialArgs ? { } }: evalIn [ ] specialArgs modules;
   };

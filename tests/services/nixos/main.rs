@@ -4,6 +4,7 @@
 //! Needs `nix-instantiate` and `jq`, but no nixpkgs, store or network.
 
 mod configuration;
+mod defaults;
 mod examples;
 mod flake;
 mod fleet;
@@ -14,6 +15,5 @@ mod nix;
 mod package;
 mod personas;
 mod posts;
-mod recommended;
 mod rollout;
 mod units;

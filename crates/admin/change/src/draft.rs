@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use toml::Value;
-use zeta_bft_config::loaded::ConfigSnapshot;
+use zeta_bft_config::loaded::{self, ConfigSnapshot, Daemon};
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::{Roster, check_counts};
@@ -182,8 +182,9 @@ impl ChangeDraft {
 
         writes.extend(next.writes);
         notes.extend(next.notes);
+        let snapshot = ConfigSnapshot::new(&sources, &settings, next.roster.digest());
         if matches!(request, ChangeRequest::Apply { .. }) {
-            notes.extend(config::limits::ineffective_limit_notes(&settings));
+            notes.extend(check_limits(&settings, &snapshot)?);
         }
 
         let vendors = next.roster.vendors().len();
@@ -196,7 +197,7 @@ impl ChangeDraft {
         }
 
         Ok(Self {
-            snapshot: ConfigSnapshot::new(&sources, &settings, next.roster.digest()),
+            snapshot,
             current_epoch: current_roster.epoch(),
             roster: next.roster,
             new_operator_key: next.new_operator_key,
@@ -237,6 +238,18 @@ impl ChangeDraft {
         let vendors = roster.vendors().len();
         format!("mode {mode}, roster {epoch}, {vendors} vendors, f = {}, q = {}", roster.f(), roster.q())
     }
+}
+
+/// Refuses an edited configuration with a daily limit that cannot hold. One that the warden runs with already only
+/// gets notes, so that `apply` can finish an upgrade.
+fn check_limits(settings: &Settings, snapshot: &ConfigSnapshot) -> Result<Vec<String>, Failure> {
+    let limits = config::limits::list_unmeasured(settings);
+    let is_edited = loaded::read_stamp(&settings.paths, &Daemon::Warden)
+        .is_none_or(|stamp| snapshot.requires_restart(&stamp, &Daemon::Warden, &settings.paths));
+    if is_edited && let Some(limit) = limits.first() {
+        return Err(refusal(format!("{}. Nothing was changed", limit.text), &limit.fix));
+    }
+    Ok(limits.iter().map(|limit| format!("{}, so no model runs. {}", limit.text, limit.fix)).collect())
 }
 
 /// Checks that an installed node's configuration is world-readable. Otherwise this command, which runs as root, would
@@ -324,15 +337,12 @@ fn add_member(member: &NewMember, sources: &mut [SourceFile], paths: &Paths) -> 
         }
     }
 
-    // A persona that uses a preset gets the defaults for writing reports, and the usual repair steps.
+    // A persona that uses a preset gets the job of writing reports.
     if keys.iter().all(|(key, _)| *key != "command") {
         keys.push(("prompt", brief::REPORT_PROMPT.into()));
         keys.push(("brief", true.into()));
         keys.push(("quiet_interval", brief::QUIET_INTERVAL.into()));
         keys.push(("tick_limit", humantime::format_duration(brief::REPORT_TICK_LIMIT).to_string().into()));
-
-        let step = |action: &str| Value::Table([("action".to_owned(), action.into())].into_iter().collect());
-        keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));
     }
 
     edit::add_table(&mut sources[0], &["personas", name], &keys)?;

@@ -6,7 +6,7 @@ use toml::{Table, Value};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::toml_source::SourceFile;
 
-/// The keys of a probe that say what it tests. All other keys of a probe are timings.
+/// The keys of a probe that say what it tests. A new probe keeps all others.
 const PROBE_TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
 
 /// A service to guard. If a subject called `name` is already configured, its unit must be `unit`.
@@ -16,6 +16,8 @@ pub struct NewSubject {
     pub unit: String,
     /// `None` keeps any probe that the subject has.
     pub probe: Option<NewProbe>,
+    /// Whether the new probe gets `restart_on_error`. If not, it keeps the value of the probe that it replaces.
+    pub restarts_on_error: bool,
 }
 
 /// A probe as the operator gave it. The configuration's checks validate it.
@@ -50,27 +52,39 @@ impl NewSubject {
             edit::add_table(&mut sources[0], &table, &[("kind", "unit".into()), ("unit", self.unit.as_str().into())])?;
         }
 
-        if let Some(probe) = &self.probe {
-            self.write_probe(probe, sources, file_index.unwrap_or(0))?;
+        if self.probe.is_some() {
+            self.write_probe(sources, file_index.unwrap_or(0))?;
         }
         Ok(format!("{} {}", if file_index.is_some() { "set the probe of" } else { "add" }, edit::table_header(&table)))
     }
 
-    /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its timings are kept.
-    fn write_probe(&self, probe: &NewProbe, sources: &mut [SourceFile], file_index: usize) -> Result<(), Failure> {
+    /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its other keys are kept.
+    fn write_probe(&self, sources: &mut [SourceFile], file_index: usize) -> Result<(), Failure> {
         let table = ["subjects", self.name.as_str(), "probe"];
         let tables = sources.chunks(1).filter_map(|source| configured_value(source, &table)?.as_table().cloned());
         let earlier: Table = tables.flatten().collect();
 
-        let mut keys: Vec<(&str, Value)> = probe.toml_keys();
-        let timings = earlier.iter().filter(|(key, _)| !PROBE_TARGET_KEYS.contains(&key.as_str()));
-        keys.extend(timings.map(|(key, value)| (key.as_str(), value.clone())));
+        let mut keys: Vec<(&str, Value)> = self.probe_keys();
+        for (key, value) in &earlier {
+            if !PROBE_TARGET_KEYS.contains(&key.as_str()) && keys.iter().all(|(given, _)| given != key) {
+                keys.push((key, value.clone()));
+            }
+        }
         if keys.len() == earlier.len() && keys.iter().all(|(key, value)| earlier.get(*key) == Some(value)) {
             return Ok(());
         }
 
         sources.iter_mut().try_for_each(|source| edit::comment_out_table(source, &table))?;
         edit::add_table(&mut sources[file_index], &table, &keys)
+    }
+
+    /// The keys of the probe's table that the command line gives.
+    fn probe_keys(&self) -> Vec<(&'static str, Value)> {
+        let mut keys: Vec<_> = self.probe.iter().flat_map(NewProbe::toml_keys).collect();
+        if self.restarts_on_error {
+            keys.push(("restart_on_error", true.into()));
+        }
+        keys
     }
 
     /// The same subject as an option of the NixOS module.
@@ -83,7 +97,7 @@ impl NewSubject {
             text => format!(" probe.{key} = {};", quoted(text)),
         };
 
-        let probe: String = self.probe.iter().flat_map(NewProbe::toml_keys).map(setting).collect();
+        let probe: String = self.probe_keys().into_iter().map(setting).collect();
         let unit = quoted(&self.unit.as_str().into());
         format!("zeta.bft.subjects.\"{}\" = {{ kind = \"unit\"; unit = {unit};{probe} }};", self.name)
     }
@@ -103,7 +117,12 @@ mod tests {
     const WEB: &str = "[subjects.web]\nkind = \"unit\"\nunit = \"web.service\"\n";
 
     fn web(probe: Option<NewProbe>) -> NewSubject {
-        NewSubject { name: SubjectName::new("web").unwrap(), unit: "web.service".into(), probe }
+        NewSubject {
+            name: SubjectName::new("web").unwrap(),
+            unit: "web.service".into(),
+            probe,
+            restarts_on_error: false,
+        }
     }
 
     fn http() -> NewSubject {

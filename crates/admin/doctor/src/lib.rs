@@ -115,7 +115,7 @@ pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers, problems: &[
         let stopped = units.as_ref().map(|units| units::stopped_personas(settings, units)).unwrap_or_default();
         sections.extend(permissions::check(settings, &stopped));
         if is_installed_node {
-            sections.extend(recommended::check(settings, &stopped, current_platform()));
+            sections.extend(recommended::check(settings, current_platform()));
         }
     }
     if is_installed_node {

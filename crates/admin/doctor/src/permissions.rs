@@ -14,8 +14,6 @@ use zeta_bft_settings::platform::current_platform;
 
 /// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
 /// personas share a model family. The `stopped` personas get no note. `None` if there is nothing to report.
-///
-/// Read-only is the default and can be intended, so it is a warning only for a persona with a job of its own.
 pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<ReportSection> {
     let mut section = ReportSection::new(CheckGroup::Configuration);
     for (name, persona) in settings.personas.iter().filter(|(name, _)| !stopped.contains(name)) {
@@ -26,18 +24,17 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
         }
 
         let cli = harness.name();
-        if has_custom_prompt(persona, harness) && !persona.work.has_written_permissions {
+        if has_custom_prompt(persona, harness) {
             let text = format!(
                 "it has a job of its own, but with the default `permissions` {cli} can change nothing \
                  unless its own settings allow that"
             );
             let fix = format!(
-                "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, or \"default\" if it \
-                 only reads, then {}",
+                "unless the job only reads, set permissions = \"full\" in {}, or \"edit\" if the job only edits files, then {}",
                 current_platform().persona_table_name(name),
                 current_platform().apply_config_advice()
             );
-            section.warning("persona-read-only", name.as_str(), text, fix);
+            section.note("persona-read-only", name.as_str(), text, Some(fix));
             continue;
         }
 

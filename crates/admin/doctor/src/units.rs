@@ -130,7 +130,7 @@ pub(crate) async fn query_properties(
 /// Parses the output of `systemctl show` (blocks of `KEY=VALUE`, separated by empty lines), keyed by `Id`.
 #[cfg(test)]
 pub(crate) fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
-    tools::systemctl::ShownProperties::from(output).by_unit()
+    zeta_bft_host::tools::systemctl::ShownProperties::from(output).by_unit()
 }
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.

@@ -181,8 +181,8 @@ impl Downtime {
         self.current_spell.map(|spell| spell.began.with_shown_time(spell.shown_start_ms))
     }
 
-    /// Whether the subject has been down for so long that it must page (rule L5). A `grace` that the operator wrote
-    /// extends that time while the subject starts.
+    /// Whether the subject has been down for so long that it must page (rule L5). A long `grace` extends
+    /// that time while the subject starts.
     ///
     /// Earlier spells shorten the wait only while the fault shows. Before that, the page could name no cause. After it,
     /// the subject may be about to work.

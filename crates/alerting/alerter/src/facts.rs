@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::warden::facts as core;
 #[derive(Clone, Debug, Default)]
 pub struct AlerterSettings {
     pub timing: Timing,
-    /// Whether the operator has written `page_interval`. Repeats then keep to it, and do not slow down.
+    /// Whether repeats keep to `page_interval`, and do not slow down.
     pub has_fixed_repeats: bool,
     /// How long the node's units may need to start. Until then, problems that are normal at a start do not page.
     pub boot_time: Duration,
@@ -33,8 +33,6 @@ pub struct NodeFacts {
     pub listed_problems: Vec<ListedProblem>,
     /// Whether the list may still lack problems, because the warden has just started.
     pub is_starting: bool,
-    /// The value of `page_severities`, which can change while the warden runs.
-    pub has_severities: bool,
     /// The personas that the configuration keeps stopped.
     pub turned_off_personas: BTreeSet<String>,
     /// The open alerts about warnings that no quorum of agents has ruled out.

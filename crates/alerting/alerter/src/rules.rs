@@ -21,6 +21,8 @@ pub(crate) const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
 const FREEZE_WAIT: Duration = Duration::from_secs(70);
 /// How long a subject may stay stopped by the operator before it pages.
 const STOP_WAIT: Duration = Duration::from_hours(1);
+/// The reminders of a critical page slow down to this interval.
+const SLOWEST_REPEAT: Duration = Duration::from_hours(8);
 pub const DAY: Duration = Duration::from_hours(24);
 
 /// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
@@ -52,8 +54,6 @@ pub struct RepeatSchedule {
 }
 
 impl RepeatSchedule {
-    const SLOWING: Self = Self { first: Duration::from_hours(1), longest: Duration::from_hours(8) };
-
     const fn every(time: Duration) -> Self {
         Self { first: time, longest: time }
     }
@@ -90,7 +90,7 @@ pub struct RuleSelector<'a> {
     pub is_error: bool,
 }
 
-/// How often a cause repeats if `page_interval` is written.
+/// How often a cause repeats if reminders do not slow down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RepeatPace {
     /// Every `page_interval`.
@@ -131,7 +131,9 @@ impl RuleSelector<'_> {
         let wait = if self.cause == PageCause::StillStopped { wait } else { wait.min(interval) };
         let repeat = match (pace, severity) {
             (RepeatPace::Hourly, _) if settings.has_fixed_repeats => RepeatSchedule::every(interval),
-            (RepeatPace::Hourly, PageSeverity::Critical) => RepeatSchedule::SLOWING,
+            (RepeatPace::Hourly, PageSeverity::Critical) => {
+                RepeatSchedule { first: interval, longest: interval.max(SLOWEST_REPEAT) }
+            }
             (RepeatPace::Hourly, PageSeverity::Warning) | (RepeatPace::Daily, _) => {
                 RepeatSchedule::every(interval.max(DAY))
             }
@@ -143,22 +145,6 @@ impl RuleSelector<'_> {
     pub fn end_evidence(self) -> EndEvidence {
         let BaseRule(_, _, _, end) = self.base_rule(Duration::ZERO);
         end
-    }
-
-    /// Whether the cause pages only with `page_severities`. Without that, every page is critical, and an upgrade must
-    /// not wake anyone for a new kind of warning. Add each such cause here.
-    pub(crate) const fn needs_severities(self) -> bool {
-        matches!(
-            self.cause,
-            PageCause::ClusterDns
-                | PageCause::K3sTunnel
-                | PageCause::K3sPeer
-                | PageCause::K3sRolledBack
-                | PageCause::UncleanBoot
-                | PageCause::DiskLow
-                | PageCause::DiskReadOnly
-                | PageCause::UnitFailed
-        )
     }
 
     /// Whether the cause pages at most once a day, even if it ends and returns in between.

@@ -3,7 +3,7 @@
 //!
 //! * A digest is due once the configured time of day has come since the last one. Several missed digests become one,
 //!   which covers the whole period.
-//! * The first is sent at the next such time after `page_digest` was set.
+//! * The first is sent at the next such time after the node got a destination for it.
 //! * A destination that fails is tried again after each of [`RETRY_WAITS`].
 
 use crate::courier::Courier;

@@ -283,7 +283,7 @@ impl<W: WardenLink> PagerTask<W> {
     /// Steps the alerter with the node's present state, and queues the notices that it returns.
     async fn on_survey(&mut self, survey: &NodeSurvey) {
         let now = now();
-        let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.warning_reports.as_ref());
+        let node = survey.node_facts(&self.settings.paths, &self.sent, self.warning_reports.as_ref());
         let notices = self.alerter.step(now, AlerterFacts { warden: &survey.facts, node: &node });
         self.listed_problems = node.listed_problems;
         self.warden.set_starts(self.alerter.problem_starts());

@@ -162,6 +162,18 @@ pub enum SpentLimit {
         used: u64,
         limit: u64,
     },
+    /// The limit allows nothing, because its use cannot be measured.
+    Unmeasured(UnmeasuredUsage),
+}
+
+/// What a daily limit counts, and a CLI does not report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnmeasuredUsage {
+    /// The CLI reports tokens, but they have no price.
+    Cost,
+    /// The CLI reports no tokens, and so no cost either.
+    Tokens,
 }
 
 /// A cause on this node that blocked the last tick. The tick's error line has the details.
@@ -266,6 +278,24 @@ impl fmt::Display for SpentLimit {
                 write!(f, "{} of its {} for today", format_dollars(micros), format_dollars(limit))
             }
             Self::Tokens { used, limit } => write!(f, "{used} of its {limit} tokens for today, without cache reads"),
+            Self::Unmeasured(UnmeasuredUsage::Cost) => {
+                f.write_str("`cost_usd_per_day` cannot limit a CLI that reports no cost")
+            }
+            Self::Unmeasured(UnmeasuredUsage::Tokens) => {
+                f.write_str("its limits cannot hold for a CLI that reports no tokens")
+            }
+        }
+    }
+}
+
+impl UnmeasuredUsage {
+    /// The edit of the configuration's `table` with which the limit holds.
+    pub fn remedy_text(self, table: &str) -> String {
+        match self {
+            Self::Cost => {
+                format!("In the `limits` of {table}, add `usd_per_million_tokens = PRICE` or `tokens_per_day = COUNT`")
+            }
+            Self::Tokens => format!("In the `limits` of {table}, add `ticks_per_day = COUNT`"),
         }
     }
 }

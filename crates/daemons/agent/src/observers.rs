@@ -141,7 +141,7 @@ impl Observers {
                 timing: settings.policy.timing.broken_k3s,
                 requires_root_owned_program: ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd,
                 unit: policy.unit.clone(),
-                restart_tolerance: probes::RestartTolerance::new(policy.written_keys, &settings.policy.timing),
+                rules: policy.rules,
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));

@@ -13,8 +13,6 @@ mod streak;
 mod tests;
 pub(super) mod warnings;
 
-pub(super) use streak::RestartTolerance;
-
 use super::first_success::FirstSuccessRecord;
 use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
@@ -31,6 +29,7 @@ use zeta_bft_config::probe::{Probe, ProbeTarget};
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{ExitZero, ServiceReading, UnitReading, classify_unit};
 use zeta_bft_core::protocol::policy::ClassTiming;
+use zeta_bft_core::protocol::policy::RepairRules;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
@@ -115,7 +114,7 @@ pub(super) struct Prober {
     /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
     /// (`--dir`), which needs no root.
     pub(super) requires_root_owned_program: bool,
-    pub(super) restart_tolerance: RestartTolerance,
+    pub(super) rules: RepairRules,
     pub(super) results: ProbeResults,
     pub(super) first_pass: FirstSuccessRecord,
 }
@@ -146,7 +145,7 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.restart_tolerance);
+        let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.rules);
         let mut starvation = StarvationDetector::default();
         let mut suspend = SuspendWatch::begin();
         let mut next_probe_at = Timestamp::ZERO;

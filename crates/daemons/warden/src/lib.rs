@@ -297,7 +297,6 @@ fn start_core(
     }
 
     let options = WardenOptions {
-        default_limits: settings.default_limits.clone(),
         runbooks: settings.runbooks.clone(),
         quote_untrusted: Some(zeta_bft_untrusted::safe_quote),
         fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::load_core_options(fleet, &recovered)),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::{DefaultLimits, Policy};
+use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
@@ -17,9 +17,7 @@ use zeta_bft_status::problems::{Problem, SurveyedNode};
 pub struct WardenSettings {
     pub paths: Paths,
     pub policy: Arc<Policy>,
-    pub default_limits: DefaultLimits,
-    /// Whether the configuration sets `page_interval`. If so, repeated pages keep that interval instead of slowing
-    /// down.
+    /// Whether repeated pages keep to `page_interval` instead of slowing down.
     pub has_fixed_repeats: bool,
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,

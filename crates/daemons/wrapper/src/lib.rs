@@ -94,6 +94,14 @@ pub struct WrapperConfig {
 }
 
 impl WrapperConfig {
+    /// The price of a million tokens that this wrapper's CLI uses for `persona`, if one is configured.
+    fn token_price(&self, persona: &str) -> Option<f64> {
+        match &self.posts {
+            Some(posts) => posts.plan.token_price(persona, self.persona.as_str()),
+            None => self.settings.work.limits.usd_per_million_tokens,
+        }
+    }
+
     /// The warden's mode, or else the configured one. `None` if neither can be read.
     async fn current_mode(&self) -> Option<Mode> {
         if let Some(mode) = repair_query::warden_mode(&self.paths).await {

@@ -30,6 +30,15 @@ impl PostsPlan {
         persona_limits.chain(self.line_limits.values().copied()).any(DailyLimits::has_any_limit)
     }
 
+    /// The price of a million tokens in a tick of `persona` that `member` runs. A price belongs to a model, so the
+    /// member's comes first, then its vendor's, and the persona's last.
+    pub fn token_price(&self, persona: &str, member: &str) -> Option<f64> {
+        let host = self.persona(member)?;
+        let of_vendor = host.vendor.as_ref().and_then(|line| self.line_limits.get(line));
+        let tables = [Some(&host.limits), of_vendor, self.persona(persona).map(|planned| &planned.limits)];
+        tables.into_iter().flatten().find_map(|limits| limits.usd_per_million_tokens)
+    }
+
     pub fn persona(&self, name: &str) -> Option<&PersonaPlan> {
         self.personas.iter().find(|persona| persona.name == name)
     }

@@ -73,9 +73,9 @@ fn cost_limit_problems(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
 
     let lines = reached.model_lines.iter().take(MAX_ROWS).filter(|line| VendorId::new(line).is_ok());
     personas.chain(lines.map(|line| {
-        let table = if current_platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
+        let table = current_platform().model_line_table_name(line);
         let spent = reached.by_model_line.get(line).copied();
-        Problem { key: Some(line.clone()), ..wrappers::cost_limit_problem(line, spent, &format!("{table}.{line}")) }
+        Problem { key: Some(line.clone()), ..wrappers::cost_limit_problem(line, spent, &table) }
     }))
 }
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing};
 use zeta_bft_core::protocol::roster::check_counts;
 use zeta_bft_core::protocol::types::{ClusterId, NameError, NodeId, PersonaId, SubjectName};
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
@@ -63,10 +63,11 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
     let status_page = super::status_page::from_inputs(inputs)?;
     let node_per_day = match inputs.last_value(|file| file.policy.node_per_day.as_ref()) {
         Some(at) if *at.value == 0 => return at.refuse("node_per_day must be at least 1"),
-        Some(at) => *at.value,
-        None => Policy::NODE_PER_DAY,
+        written => written.map(|at| *at.value),
     };
     let page = page_settings(inputs)?;
+    let has_default_interval = timing.page_interval == Timing::default().page_interval;
+    let slow_reminders = inputs.get(|file| &file.policy.slow_reminders).map_or(has_default_interval, |at| *at.value);
     let diagnosis = diagnosis_settings(inputs, &personas)?;
     if let Some(posts) = &mut posts {
         posts.plan.ticks_diagnose = diagnosis.is_none();
@@ -93,8 +94,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         k3s,
         tcp: tcp::from_inputs(inputs, &personas)?,
         personas,
-        default_limits: subjects::default_limits(inputs, subjects.keys()),
-        has_fixed_repeats: inputs.get(|file| &file.policy.page_interval).is_some(),
+        has_fixed_repeats: !slow_reminders,
         policy: Arc::new(Policy {
             digest: super::digest::policy_digest(&subjects, node_per_day, &probes, &runbooks),
             mode,
@@ -114,6 +114,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         warden_metrics: inputs.last_value(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
         isolation: on_systemd && !allows_shared_uid,
     };
+    super::limits::mark_unmeasured(&mut settings);
     check_unique_addresses(inputs, &settings)?;
     settings.fleet = super::fleet::from_inputs(inputs, &settings)?;
 
@@ -136,8 +137,8 @@ fn command_limit(written: Option<Located<'_, ConfigDuration>>, default: Duration
 
 /// Reads `[page]`, and the top-level keys `page_digest` and `page_severities`.
 fn page_settings(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
-    let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(parse_digest_time).transpose()?;
-    let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
+    let digest_time = parse_digest_time(inputs.get(|file| &file.page_digest))?;
+    let severities = inputs.get(|file| &file.page_severities).is_none_or(|at| *at.value);
 
     // Without a destination, pages are still logged and counted.
     let Some(header) = inputs.get(|file| &file.page) else {

@@ -2,8 +2,8 @@
 //! differs from the warden's.
 //!
 //! The hashed fields are listed here in a fixed order, so that adding a field to a policy type does not change the
-//! digest. The digest does not cover the mode, f and q (which are in the roster), protocol timeouts, drill settings or
-//! addresses.
+//! digest. The digest does not cover the mode, f and q (which are in the roster), protocol timeouts, a subject's `rules`,
+//! hard caps, drill settings or addresses.
 
 use super::probe::Probe;
 use serde::Serialize;
@@ -14,6 +14,9 @@ use zeta_bft_core::protocol::policy::{Action, Consent, SubjectPolicy};
 use zeta_bft_core::protocol::types::{Digest, SubjectName};
 use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_runbooks::settings::RunbookSettings;
+
+/// What version 1 of the digest has for `node_per_day` if the node has no limit.
+const NO_NODE_LIMIT: u32 = 30;
 
 #[derive(Serialize)]
 struct CanonicalPolicy<'a> {
@@ -52,12 +55,13 @@ struct CanonicalStep {
 /// The policy digest: the SHA-256 hash of these settings as canonical JSON.
 pub(super) fn policy_digest(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
-    node_per_day: u32,
+    node_per_day: Option<u32>,
     probes: &BTreeMap<SubjectName, Probe>,
     runbooks: &[RunbookSettings],
 ) -> Digest {
     let subjects = subjects.iter().map(|(name, policy)| (name.as_str(), canonical_subject(policy))).collect();
     let probes = probes.iter().map(|(name, probe)| (name.as_str(), probe)).collect();
+    let node_per_day = node_per_day.unwrap_or(NO_NODE_LIMIT);
     let canonical = CanonicalPolicy { version: 1, node_per_day, subjects, probes, runbooks };
     Digest::sha256(&serde_json::to_vec(&canonical).expect("maps with text keys always serialise"))
 }

@@ -27,8 +27,7 @@ pub(super) struct Fragment {
     pub f: MaybeSpanned<u32>,
     pub q: MaybeSpanned<u32>,
     pub allow_shared_uid: MaybeSpanned<bool>,
-    /// This key and the next are outside `[page]`, so that a `[page]` table can still be appended to the file that
-    /// `init` writes.
+    /// This key and the next are outside `[page]`, because that table needs a destination.
     pub page_severities: MaybeSpanned<bool>,
     pub page_digest: MaybeSpanned<String>,
     pub ignored_units: MaybeSpanned<Vec<String>>,
@@ -54,6 +53,7 @@ pub(super) struct SubjectFragment {
     pub user: MaybeSpanned<String>,
     pub uid: MaybeSpanned<u32>,
     pub exit0: MaybeSpanned<ExitWord>,
+    pub rerun_failed_job: MaybeSpanned<bool>,
     pub probe: Option<ProbeFragment>,
     pub ladder: Option<Vec<Spanned<RungFragment>>>,
     #[serde(default)]
@@ -92,6 +92,9 @@ pub(super) struct ProbeFragment {
     pub timeout: MaybeSpanned<ConfigDuration>,
     pub failures: MaybeSpanned<u32>,
     pub grace: MaybeSpanned<ConfigDuration>,
+    pub silence: MaybeSpanned<ConfigDuration>,
+    pub slow_start: MaybeSpanned<ConfigDuration>,
+    pub restart_on_error: MaybeSpanned<bool>,
 }
 
 /// `[tcp.NAME]`
@@ -117,6 +120,7 @@ pub(super) struct PolicyFragment {
     pub approval: MaybeSpanned<ConfigDuration>,
     pub pair_freeze: MaybeSpanned<ConfigDuration>,
     pub page_interval: MaybeSpanned<ConfigDuration>,
+    pub slow_reminders: MaybeSpanned<bool>,
     pub start_grace: MaybeSpanned<ConfigDuration>,
     pub resume_grace: MaybeSpanned<ConfigDuration>,
     pub broken_ticks: MaybeSpanned<u32>,

@@ -1,71 +1,121 @@
-//! Finds daily limits that have no effect, because a CLI does not report what they count.
+//! Finds the daily limits that could not hold, because a CLI does not report what they count. Such a limit allows no
+//! model to run.
 
 use crate::Settings;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::settings::DailyLimits;
-use zeta_bft_posts::plan::Placement;
+use zeta_bft_harness::settings::{DailyLimits, PersonaSettings};
+use zeta_bft_posts::plan::{Placement, PostsPlan};
+use zeta_bft_published::wrapper_notes::{SpentLimit, UnmeasuredUsage};
+use zeta_bft_settings::platform::current_platform;
 
-/// One note for each daily limit of a persona or vendor that has no effect.
-pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
-    let plan = settings.posts.as_ref().map(|posts| &posts.plan);
-    let mut notes = Vec::new();
-
-    for (id, persona) in &settings.personas {
-        let Some(cli) = persona.cli() else { continue };
-        let planned = plan.and_then(|plan| plan.persona(id.as_str()));
-        let limits = planned.map_or(persona.work.limits, |planned| planned.limits);
-        // The output format is known only if the command runs the CLI directly. A script may select any format.
-        let is_direct = persona.work.ends_with_prompt || Harness::from_command(&persona.command).is_some();
-        let is_plain = is_direct && !cli.adapter().selects_json(&persona.command);
-        notes.extend(ineffective_limit_note(id.as_str(), limits, cli, is_plain));
-    }
-
-    let Some(plan) = plan else { return notes };
-    let placements = || plan.personas.iter().flat_map(|persona| &persona.placements);
-    for guest in plan.personas.iter().filter(|persona| persona.vendor.is_none()) {
-        notes.extend(notes_for_placements(&guest.name, guest.limits, guest.placements.iter()));
-    }
-    for (line, limits) in &plan.line_limits {
-        notes.extend(notes_for_placements(
-            line,
-            *limits,
-            placements().filter(|placement| placement.model_line == *line),
-        ));
-    }
-    notes
+/// A persona or vendor whose limit cannot hold.
+#[derive(Debug)]
+pub struct UnmeasuredLimit {
+    pub text: String,
+    pub fix: String,
 }
 
-/// A note for each CLI in `placements` that does not report what one of `limits` counts. `name` is the persona or
-/// vendor that has these limits.
-fn notes_for_placements<'a>(
-    name: &str,
-    limits: DailyLimits,
-    placements: impl Iterator<Item = &'a Placement>,
-) -> BTreeSet<String> {
-    let clis = placements.filter_map(|placement| Harness::from_name(&placement.harness));
-    let is_plain = false;
-    clis.filter_map(|cli| ineffective_limit_note(name, limits, cli, is_plain)).collect()
+/// Sets `unmeasured` in each table of limits that cannot hold.
+pub(crate) fn mark_unmeasured(settings: &mut Settings) {
+    for persona in settings.personas.values_mut() {
+        let limits = persona.work.limits;
+        let has_price = limits.usd_per_million_tokens.is_some();
+        persona.work.limits.unmeasured = unmeasured_under(limits, unreported_by_member(persona), has_price);
+    }
+
+    let Some(posts) = &mut settings.posts else { return };
+    let plan = posts.plan.clone();
+    let unmeasured_at = |limits, persona: &str, placement: &Placement| {
+        let has_price = plan.token_price(persona, &placement.member).is_some();
+        unmeasured_under(limits, unreported_at(placement, &settings.personas), has_price)
+    };
+
+    for persona in &mut posts.plan.personas {
+        persona.limits.unmeasured =
+            persona.placements.iter().find_map(|placement| unmeasured_at(persona.limits, &persona.name, placement));
+    }
+    for (line, limits) in &mut posts.plan.line_limits {
+        limits.unmeasured = placements_on(&plan, line).find_map(|(persona, at)| unmeasured_at(*limits, persona, at));
+    }
 }
 
-/// A note if `cli` does not report what one of `limits` counts. `is_plain` says that it is run with plain text output.
-fn ineffective_limit_note(name: &str, limits: DailyLimits, cli: Harness, is_plain: bool) -> Option<String> {
-    let reports = cli.adapter().usage_reporting;
-    let cli = cli.name();
-
-    if is_plain || reports.tokens.is_none() {
-        let keys = [limits.cost_usd.map(|_| "`cost_usd_per_day`"), limits.tokens.map(|_| "`tokens_per_day`")];
-        let keys = Vec::from_iter(keys.into_iter().flatten()).join(" and ");
-        if keys.is_empty() {
-            return None;
+/// Each limit that cannot hold, with the line to add.
+pub fn list_unmeasured(settings: &Settings) -> Vec<UnmeasuredLimit> {
+    let persona_table = |name: &str| current_platform().persona_table_name(name);
+    let mut tables = Vec::new();
+    match &settings.posts {
+        None => tables
+            .extend(settings.personas.iter().map(|(id, it)| (id.as_str(), persona_table(id.as_str()), it.work.limits))),
+        Some(posts) => {
+            tables.extend(posts.plan.personas.iter().map(|it| (it.name.as_str(), persona_table(&it.name), it.limits)));
+            tables.extend(
+                posts
+                    .plan
+                    .line_limits
+                    .iter()
+                    .map(|(line, it)| (line.as_str(), current_platform().model_line_table_name(line), *it)),
+            );
         }
-        return Some(format!(
-            "{name}: {keys} cannot limit {cli}, whose plain text has no usage. Use `limits.ticks_per_day`"
-        ));
     }
 
-    if limits.cost_usd.is_none() || reports.cost.is_some() {
-        return None;
+    let describe = |(name, table, limits): (&str, String, DailyLimits)| {
+        let usage = limits.unmeasured?;
+        Some(UnmeasuredLimit {
+            text: format!("{name}: {}", SpentLimit::Unmeasured(usage)),
+            fix: usage.remedy_text(&table),
+        })
+    };
+    tables.into_iter().filter_map(describe).collect()
+}
+
+/// What keeps `limits` from holding, for a CLI that leaves out the `unreported` usage. A limit that can be measured
+/// makes up for one that cannot.
+fn unmeasured_under(
+    limits: DailyLimits,
+    unreported: Option<UnmeasuredUsage>,
+    has_price: bool,
+) -> Option<UnmeasuredUsage> {
+    let usage = unreported?;
+    let is_unlimited = match usage {
+        UnmeasuredUsage::Cost => limits.cost_usd.is_some() && !has_price && limits.tokens.is_none(),
+        UnmeasuredUsage::Tokens => (limits.cost_usd.is_some() || limits.tokens.is_some()) && limits.ticks.is_none(),
+    };
+    is_unlimited.then_some(usage)
+}
+
+/// What a member's own command does not report. A script is taken to run its vendor's CLI, as its output is read so.
+fn unreported_by_member(persona: &PersonaSettings) -> Option<UnmeasuredUsage> {
+    let cli = persona.likely_cli()?;
+    // The output format is known only if the command runs the CLI directly. A script may select any format.
+    let is_direct = persona.work.ends_with_prompt || Harness::from_command(&persona.command).is_some();
+    if is_direct && !cli.adapter().selects_json(&persona.command) {
+        return Some(UnmeasuredUsage::Tokens);
     }
-    Some(format!("{name}: `cost_usd_per_day` cannot limit {cli}, which reports no cost. Use `limits.tokens_per_day`"))
+    unreported_by(cli)
+}
+
+fn unreported_at(placement: &Placement, members: &BTreeMap<PersonaId, PersonaSettings>) -> Option<UnmeasuredUsage> {
+    match Harness::from_name(&placement.harness) {
+        Some(cli) if !placement.own => unreported_by(cli),
+        _ => unreported_by_member(members.get(&PersonaId::new(&placement.member).ok()?)?),
+    }
+}
+
+fn unreported_by(cli: Harness) -> Option<UnmeasuredUsage> {
+    let reports = cli.adapter().usage_reporting;
+    if reports.tokens.is_none() {
+        Some(UnmeasuredUsage::Tokens)
+    } else if reports.cost.is_none() {
+        Some(UnmeasuredUsage::Cost)
+    } else {
+        None
+    }
+}
+
+/// Each placement on the model line, with the name of its persona.
+fn placements_on<'a>(plan: &'a PostsPlan, line: &'a str) -> impl Iterator<Item = (&'a str, &'a Placement)> {
+    let all = plan.personas.iter().flat_map(|persona| persona.placements.iter().map(|at| (persona.name.as_str(), at)));
+    all.filter(move |(_, placement)| placement.model_line == line)
 }

@@ -8,8 +8,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 /// The settings of the warnings about disks and about units that are not subjects.
 #[derive(Clone, Debug, Default)]
 pub struct NodeWarningSettings {
-    /// Whether these warnings are on. They need `page_severities`, because otherwise a warning would wake someone.
-    /// They are off under `up`, which is not responsible for the machine.
+    /// Whether these warnings are on. They are off under `up`, which is not responsible for the machine.
     pub is_on: bool,
     ignored_patterns: Vec<String>,
 }
@@ -28,10 +27,9 @@ impl NodeWarningSettings {
             }
         }
 
-        let has_severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
         let ignores_all = ignored.iter().any(|pattern| pattern == "*");
         Ok(Self {
-            is_on: has_severities && !ignores_all && ServiceManager::for_paths(paths) == ServiceManager::Systemd,
+            is_on: !ignores_all && ServiceManager::for_paths(paths) == ServiceManager::Systemd,
             ignored_patterns: ignored,
         })
     }

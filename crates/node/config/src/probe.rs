@@ -5,7 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A validated probe. Its serialised form is part of the policy digest.
+/// A validated probe. Its serialised form is part of the policy digest, and of the record of its first pass. A new
+/// field would void those records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     pub target: ProbeTarget,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use zeta_bft_core::protocol::policy::{DefaultLimits, Policy, Timing};
+use zeta_bft_core::protocol::policy::{BudgetPolicy, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_fleet::settings::FleetSettings;
@@ -43,8 +43,7 @@ pub struct Settings {
     pub tcp: BTreeMap<PersonaId, TcpSettings>,
     /// Subjects, ladders, budgets and timeouts.
     pub policy: Arc<Policy>,
-    pub default_limits: DefaultLimits,
-    /// Whether `page_interval` is set. If so, a page repeats at that interval, instead of less and less often.
+    /// Whether a page repeats every `page_interval`, instead of less and less often.
     pub has_fixed_repeats: bool,
     pub probes: BTreeMap<SubjectName, Probe>,
     /// The runbooks, in the order in which they are tried.
@@ -92,9 +91,9 @@ impl Settings {
             policy.timing.cool_down_max = drill.cool_down_max;
         }
         if lift_budgets {
-            policy.node_per_day = Policy::DRILL_BUDGET.per_day;
+            policy.node_per_day = None;
             for subject in policy.subjects.values_mut() {
-                subject.budget = Policy::DRILL_BUDGET;
+                subject.budget = BudgetPolicy { is_hard_cap: subject.budget.is_hard_cap, ..Policy::DRILL_BUDGET };
             }
         }
         self

@@ -27,7 +27,7 @@ pub fn up_toml(uses_cli: impl Fn(&str) -> bool) -> String {
     for (persona, vendor, harness) in PERSONAS {
         let (command, interval) = if uses_cli(harness) {
             let note = if harness == "gemini" { GEMINI_LOGIN } else { "" };
-            (format!("{note}harness = \"{harness}\""), "60s")
+            (format!("{note}harness = \"{harness}\"\n{OWN_CLI_LADDER}"), "60s")
         } else {
             (r#"command = ["/bin/sh", "-c", "date; cat /proc/loadavg"]"#.to_owned(), "5s")
         };
@@ -37,6 +37,9 @@ pub fn up_toml(uses_cli: impl Fn(&str) -> bool) -> String {
     text.push_str(METRICS);
     text
 }
+
+const OWN_CLI_LADDER: &str = "# This CLI and its settings are your own, so they get no `rollback` step.\n\
+                              ladder = [{ action = \"restart\" }, { action = \"reset-failed\" }, { action = \"page\" }]";
 
 const GEMINI_LOGIN: &str =
     "# Gemini CLI has not served personal Google logins since 2026-06-18. Set GEMINI_API_KEY, or use the agy preset.\n";

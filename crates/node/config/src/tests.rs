@@ -1,6 +1,7 @@
 //! Shared fixtures for the configuration tests.
 
 mod complaints;
+mod defaults;
 mod diagnosis;
 mod files;
 mod k3s;

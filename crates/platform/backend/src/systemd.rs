@@ -91,7 +91,7 @@ impl Backend for SystemdBackend {
             wanted.stopped_invocation = saved.as_ref().and_then(|saved| saved.stopped_invocation(name));
             wanted.ending = saved.as_ref().and_then(|saved| saved.saved_ending(name));
 
-            let is_configured = subject.written_keys.exit0 || subject.exit_zero == ExitZero::Fault;
+            let is_configured = subject.rules.has_exit_zero_rule || subject.exit_zero == ExitZero::Fault;
             let exit_zero = is_configured.then_some(subject.exit_zero);
             wanted.expected = UnitExpectations { exit_zero };
             wanted

@@ -62,6 +62,11 @@ impl Platform {
         self.table_name(&format!("personas.{name}"))
     }
 
+    /// The name of a vendor's table for guard posts.
+    pub fn model_line_table_name(self, line: &str) -> String {
+        self.plain_or_nixos(format!("[model_lines.{line}]"), format!("zeta.guardPostScheduler.modelLines.{line}"))
+    }
+
     /// Names a setting whose option is spelt differently from its key.
     pub fn setting_name(self, toml_key: &str, nixos_option: &str) -> String {
         self.plain_or_nixos(toml_key.to_owned(), format!("zeta.bft.{nixos_option}"))

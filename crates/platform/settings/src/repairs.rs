@@ -24,6 +24,7 @@ pub struct BudgetFragment {
     pub capacity: MaybeSpanned<u32>,
     pub refill: MaybeSpanned<ConfigDuration>,
     pub per_day: MaybeSpanned<u32>,
+    pub hard_cap: MaybeSpanned<bool>,
 }
 
 /// The values of a repair step's `action` key.

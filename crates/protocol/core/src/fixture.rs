@@ -1,7 +1,7 @@
 //! Test data for other crates: a policy, a healthy status view and receipts, all based on the test roster.
 
 use crate::protocol::evidence::{Attestation, EvidenceStrength, ExitZero, FaultClass, Reason, Verdict};
-use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
+use crate::protocol::policy::{BudgetPolicy, Mode, Policy, RepairRules, SubjectKind, SubjectPolicy, Timing};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject, vendor};
 use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, Receipt, ReceiptKind, StateName};
 use crate::protocol::types::{
@@ -27,8 +27,8 @@ pub fn policy() -> Policy {
             uid: None,
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
-            budget: Policy::PERSONA_BUDGET,
-            written_keys: WrittenKeys::ALL,
+            budget: CAPPED_BUDGET,
+            rules: EAGER_RULES,
         };
         (subject(name), policy)
     });
@@ -36,7 +36,7 @@ pub fn policy() -> Policy {
         digest: Digest::default(),
         mode: Mode::Act,
         subjects: BTreeMap::from(subjects),
-        node_per_day: Policy::NODE_PER_DAY,
+        node_per_day: Some(30),
         drill: false,
         timing: Timing::default(),
     }
@@ -136,4 +136,28 @@ pub fn detailed_receipt(seq: u64, kind: ReceiptKind, intent: Option<u64>, detail
         wall_ms: 1_800_000_000_123,
     };
     Envelope::seal(&receipt, &key("warden"), &Proto)
+}
+
+/// Rules under which every fault is repaired at once.
+pub const EAGER_RULES: RepairRules = RepairRules {
+    has_exit_zero_rule: true,
+    reruns_failed_job: true,
+    has_probe: true,
+    restarts_on_error: true,
+    max_silence: std::time::Duration::ZERO,
+    slow_start: std::time::Duration::ZERO,
+    grace: std::time::Duration::ZERO,
+};
+
+/// A persona's default budget, as a limit on every repair.
+pub const CAPPED_BUDGET: BudgetPolicy =
+    BudgetPolicy { is_hard_cap: true, counts_preventive_runs: true, ..Policy::PERSONA_BUDGET };
+
+/// Lets the budgets work as the default ones do, and removes the node's limit.
+pub fn lift_caps(policy: &mut Policy) {
+    policy.node_per_day = None;
+    for subject in policy.subjects.values_mut() {
+        subject.budget.is_hard_cap = subject.kind == SubjectKind::K3s;
+        subject.budget.counts_preventive_runs = false;
+    }
 }

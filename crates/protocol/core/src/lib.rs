@@ -9,7 +9,7 @@ extern crate self as zeta_bft_core;
 #[allow(dead_code, unused_imports, reason = "the tests use only a part of it")]
 mod alerter;
 
-#[cfg(feature = "fixtures")]
+#[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
 pub mod protocol;
 pub mod rate;

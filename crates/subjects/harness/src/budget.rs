@@ -67,6 +67,17 @@ impl RunSpending {
         self.reported_usage.into_iter().chain(self.unpriced_usage).reduce(TokenUsage::plus_tokens)
     }
 
+    /// Prices all tokens of the run, unless the CLI has reported a cost.
+    #[must_use]
+    pub fn with_price(self, usd_per_million_tokens: Option<f64>) -> Self {
+        match self.usage() {
+            Some(usage) if usage.cost_usd.is_none() && usd_per_million_tokens.is_some() => {
+                Self { reported_usage: Some(usage.with_price(usd_per_million_tokens)), unpriced_usage: None, ..self }
+            }
+            _ => self,
+        }
+    }
+
     /// The average price of a token in this run. `None` if the CLI reported no cost or no tokens.
     pub fn average_token_price(&self) -> Option<TokenPrice> {
         // A result that ends at the budget leaves out the tokens of the last request, but not their cost.

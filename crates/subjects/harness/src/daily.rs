@@ -77,6 +77,9 @@ impl UsageCounts {
     /// The daily limit that these counts have reached, with each limit divided by `divisor`. The cost is checked first,
     /// and then the tokens.
     pub fn reached_spending_limit(self, limits: DailyLimits, divisor: u32) -> Option<SpentLimit> {
+        if let Some(unmeasured) = limits.unmeasured {
+            return Some(SpentLimit::Unmeasured(unmeasured));
+        }
         if let Some(limit) = limits.cost_usd
             && self.cost_left_micros(limits, divisor) == Some(0)
         {

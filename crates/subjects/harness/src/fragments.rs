@@ -110,6 +110,7 @@ pub struct LimitsFragment {
     pub(crate) ticks_per_day: MaybeSpanned<u32>,
     pub(crate) tokens_per_day: MaybeSpanned<u64>,
     pub(crate) cost_usd_per_day: MaybeSpanned<f64>,
+    pub(crate) usd_per_million_tokens: MaybeSpanned<f64>,
 }
 
 /// `[personas.NAME.preferences]`

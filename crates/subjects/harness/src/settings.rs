@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_policy::types::VendorId;
+use zeta_bft_published::wrapper_notes::UnmeasuredUsage;
 
 /// The validated settings of `[personas.NAME]`.
 #[derive(Clone, Debug)]
@@ -76,8 +77,6 @@ pub struct WorkSettings {
     /// Whether the command's last argument is known to end with the prompt. True if the command was built from a
     /// `harness` preset.
     pub ends_with_prompt: bool,
-    /// Whether the operator wrote `permissions`, even with its default value.
-    pub has_written_permissions: bool,
     pub reporting: ReportingSettings,
 }
 
@@ -104,6 +103,10 @@ pub struct DailyLimits {
     /// Cache reads do not count.
     pub tokens: Option<u64>,
     pub cost_usd: Option<f64>,
+    /// The price of the tokens of a CLI that reports no cost.
+    pub usd_per_million_tokens: Option<f64>,
+    /// Set if a limit could not hold, because a CLI does not report what it counts. No model may run then.
+    pub unmeasured: Option<UnmeasuredUsage>,
 }
 
 impl DailyLimits {

@@ -48,6 +48,13 @@ impl TokenUsage {
         self.tokens_without_cache_reads() as f64 + self.cache_read as f64 * CACHE_READ_WEIGHT
     }
 
+    /// Gives the usage a cost at this price, unless the CLI has reported one.
+    #[must_use]
+    pub fn with_price(self, usd_per_million_tokens: Option<f64>) -> Self {
+        let estimate = usd_per_million_tokens.map(|price| self.weighted_tokens() * price / 1e6);
+        Self { cost_usd: self.cost_usd.or(estimate), ..self }
+    }
+
     /// Adds the tokens of `more`, but not its cost.
     pub(crate) fn plus_tokens(self, more: Self) -> Self {
         Self {

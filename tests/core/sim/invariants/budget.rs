@@ -90,7 +90,6 @@ impl Bucket {
 pub struct Budget {
     buckets: BTreeMap<SubjectName, Bucket>,
     node: DailyCount,
-    has_node_limit: bool,
 }
 
 impl Budget {
@@ -101,7 +100,7 @@ impl Budget {
             ..Bucket::default()
         };
         let buckets = policy.subjects.iter().map(|(name, subject)| (name.clone(), bucket(subject))).collect();
-        Self { buckets, node: DailyCount::default(), has_node_limit: !are_defaults }
+        Self { buckets, node: DailyCount::default() }
     }
 
     pub fn follow_ladder(&mut self, entry: &LedgerEntry) {
@@ -154,15 +153,12 @@ impl Budget {
         if !bucket.daily_retries.fits(budget.per_day.max(PER_DAY_WITH_RETRIES)) {
             return Err(format!("{subject} was retried more than {PER_DAY_WITH_RETRIES} times in a day"));
         }
-        if !self.has_node_limit {
-            return Ok(());
-        }
-        self.check_node(policy, subject, charge)?;
-        self.check_vendor(policy, subject, charge)
+        let Some(limit) = policy.node_per_day else { return Ok(()) };
+        self.check_node(limit, subject, charge)?;
+        self.check_vendor(policy, limit, subject, charge)
     }
 
-    fn check_node(&mut self, policy: &Policy, subject: &SubjectName, charge: Charge) -> Result<(), String> {
-        let limit = policy.node_per_day;
+    fn check_node(&mut self, limit: u32, subject: &SubjectName, charge: Charge) -> Result<(), String> {
         if !self.node.fits(limit) {
             return Err(format!("more than {limit} repairs on the node in a day"));
         }
@@ -177,10 +173,10 @@ impl Budget {
         Ok(())
     }
 
-    fn check_vendor(&self, policy: &Policy, subject: &SubjectName, charge: Charge) -> Result<(), String> {
+    fn check_vendor(&self, policy: &Policy, limit: u32, subject: &SubjectName, charge: Charge) -> Result<(), String> {
         let Some(vendor) = &policy.subjects[subject].vendor else { return Ok(()) };
         let vendors: BTreeSet<_> = policy.subjects.values().filter_map(|other| other.vendor.as_ref()).collect();
-        let share = (policy.node_per_day / u32::try_from(vendors.len()).unwrap_or(1)).max(1);
+        let share = (limit / u32::try_from(vendors.len()).unwrap_or(1)).max(1);
 
         let of_vendor = self.buckets.iter().filter(|(name, _)| policy.subjects[*name].vendor.as_ref() == Some(vendor));
         let taken: usize = of_vendor.map(|(_, bucket)| bucket.daily.at_least(charge.at)).sum();

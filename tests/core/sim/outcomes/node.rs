@@ -23,7 +23,7 @@ fn by_quorum(actions: &[Action]) -> Vec<RungPolicy> {
 
 fn default_policy(mode: Mode) -> Policy {
     use Action::{Page, ResetFailed, Restart};
-    let mut policy = schedule::policy(PERSONAS, Policy::PERSONA_BUDGET, Policy::NODE_PER_DAY, mode, false);
+    let mut policy = schedule::policy(PERSONAS, zeta_bft_core::fixture::CAPPED_BUDGET, 30, mode, false);
     policy.timing = Timing::default();
 
     let unit = SubjectPolicy { unit: "cache.service".into(), ..policy.subjects[&foreign()].clone() };

@@ -147,7 +147,7 @@ fn the_verification_of_a_preventive_runbook_blocks_no_other_runbook() {
 fn preventive_runbooks_have_their_own_budget_unless_the_daily_limit_is_written() {
     for (is_written, runs, why) in [(false, 3, "3 times today"), (true, 2, "last repair is kept")] {
         let mut setup = preventing(&[Fixes, Fixes]);
-        setup.default_limits.subjects_with_default_per_day.retain(|_| !is_written);
+        setup.policy.subjects.values_mut().for_each(|subject| subject.budget.counts_preventive_runs = is_written);
         let mut node = Node::new(setup);
         node.expect(&[Break, Run(25), PowerCut].repeat(4), &vec!["run r0"; runs]);
         assert!(node.expect(&[Run(40)], &[]).page("runbook_approval").contains(why));

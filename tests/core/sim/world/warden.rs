@@ -11,7 +11,7 @@ use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::agent::AgentInput;
-use zeta_bft_core::protocol::policy::{DefaultLimits, SubjectKind};
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
@@ -70,20 +70,16 @@ impl World {
             // The disk failed, so the warden cannot start. Retry later, as systemd would.
             return self.after(Duration::from_millis(300), Event::StartWarden);
         };
-        let mut options = WardenOptions::default();
+        let options = WardenOptions::default();
+        let mut policy = self.policy.clone();
         if self.plan.default_limits {
-            let all = || self.policy.subjects.keys().cloned().collect();
-            options.default_limits = DefaultLimits {
-                subjects_with_default_budget: all(),
-                subjects_with_default_per_day: all(),
-                is_node_limit_default: true,
-            };
+            zeta_bft_core::fixture::lift_caps(std::sync::Arc::make_mut(&mut policy));
         }
 
         let config = WardenConfig {
             key: schedule::warden_key(),
             roster: self.roster.clone(),
-            policy: self.policy.clone(),
+            policy,
             boot: self.systemd.boot,
             codec: self.codec,
             entropy: self.rng.bytes(),

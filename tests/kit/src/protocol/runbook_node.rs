@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
-use zeta_bft_core::protocol::policy::{Action, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, persona, roster, subject};
@@ -61,7 +61,6 @@ pub struct Setup {
     pub in_fleet: bool,
     /// Whether each second runs the alerter.
     pub has_pager: bool,
-    pub default_limits: DefaultLimits,
 }
 
 impl Setup {
@@ -97,12 +96,7 @@ impl Setup {
         };
         let runbooks = (0..).map(runbook).zip(effects.iter().copied()).collect();
 
-        let all = || policy.subjects.keys().cloned().collect();
-        let default_limits = DefaultLimits {
-            subjects_with_default_budget: all(),
-            subjects_with_default_per_day: all(),
-            is_node_limit_default: true,
-        };
+        zeta_bft_core::fixture::lift_caps(&mut policy);
         Self {
             policy,
             runbooks,
@@ -110,7 +104,6 @@ impl Setup {
             answers: [Some("r0"); 3],
             in_fleet: false,
             has_pager: true,
-            default_limits,
         }
     }
 
@@ -490,7 +483,6 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
     let entropy = Digest::sha256(&recovered.head.hash.0).0;
     let boot = BootId([boots; 16]);
     let options = WardenOptions {
-        default_limits: setup.default_limits.clone(),
         runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
         quote_untrusted: Some(str::to_owned),
         fleet: setup.in_fleet.then(FleetOptions::default),

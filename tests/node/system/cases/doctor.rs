@@ -49,12 +49,6 @@ fn doctor_reports_a_missing_cli_a_port_clash_and_a_script_in_a_home(stage: &'sta
     node.sh(&format!("install -D -o zeta-otto /bin/true {cli}")).expect_ok();
     assert!(!has("cli-"));
 
-    // Following the note about a recommended setting ends it.
-    configure("page_severities = false\n")?;
-    let advice = fix(&node, "severities-off", "page_severities").expect("a note");
-    configure(advice.split('`').nth(1).expect("a line to add"))?;
-    assert_eq!(fix(&node, "severities-off", "page_severities"), None);
-
     // Only a CLI that belongs to the persona can be rolled back.
     configure("[personas.otto]\nharness = 'claude'\nladder = [{ action = 'rollback' }]\n")?;
     for (owner, warns) in [("root", true), ("zeta-otto", false)] {

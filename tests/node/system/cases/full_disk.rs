@@ -188,7 +188,7 @@ fn a_full_disk_stands_for_stalls_and_a_failing_service_quotes_its_own_error(
     Ok(())
 }
 
-/// A home's own volume has no critical page, and without `page_severities` no page at all.
+/// A home's own volume has no critical page.
 fn a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_there_is_room(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {

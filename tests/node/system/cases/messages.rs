@@ -99,7 +99,7 @@ fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) 
     machine.prepare("/srv/ok", "")?;
     machine
         .prepare("/etc/systemd/system/zeta-bft-agent@.service.d/probe.conf", "[Service]\nExecPaths=/usr/bin/test\n")?;
-    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s' }";
+    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s', slow_start = '0s' }";
     let config = Config::observing()
         .with(PAGE)
         .service("cache", "[Service]\nExecStart=/bin/sh -c 'echo warm; exec sleep infinity'\nRestart=always\n", "")
@@ -137,7 +137,7 @@ fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Sta
     machine.prepare("/etc/systemd/system/other.service", SLEEPER)?;
     machine
         .prepare("/etc/systemd/system/zeta-bft-agent@.service.d/probe.conf", "[Service]\nExecPaths=/usr/bin/test\n")?;
-    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s' }";
+    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s', slow_start = '0s' }";
     let config = Config::observing().with(PAGE).with("[policy]\npage_interval = '60s'\n");
     let node = Node::set_up(machine, &config.service("shop", SLEEPER, "").service("mail", SLEEPER, probe))?;
     node.await_healthy();

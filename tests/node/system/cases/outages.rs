@@ -9,7 +9,7 @@ super::tests! {
 }
 
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
-const PROBE: &str = r#"probe = { exec = ["/usr/bin/test", "!", "-e", "/run/broken"], interval = "1s", grace = "0s" }"#;
+const PROBE: &str = r#"probe = { exec = ["/usr/bin/test", "!", "-e", "/run/broken"], interval = "1s", grace = "0s", slow_start = "0s" }"#;
 
 fn outages(node: &Node) -> Vec<String> {
     let listed = node.exec_as("zeta-otto", &["zeta-bft", "history", "--outages"]).out;

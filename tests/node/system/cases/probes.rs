@@ -12,7 +12,9 @@ super::tests! {
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 
 fn probe(target: &str) -> String {
-    format!("probe = {{ {target}, interval = \"500ms\", timeout = \"2s\", failures = 2, grace = \"0s\" }}")
+    format!(
+        "probe = {{ {target}, interval = \"500ms\", timeout = \"2s\", failures = 2, grace = \"0s\", slow_start = \"0s\" }}"
+    )
 }
 
 #[track_caller]
@@ -67,8 +69,7 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
 }
 
 fn a_probes_failures_add_up_although_systemd_keeps_reloading(stage: &'static Stage) -> Result<(), Unavailable> {
-    let keys = r#"ladder = [{ action = "restart" }]
-        probe = { exec = ["/usr/bin/test", "!", "-e", "/run/broken"], interval = "5s", failures = 3, grace = "0s" }"#;
+    let keys = r#"probe = { exec = ["/usr/bin/test", "!", "-e", "/run/broken"], interval = "5s", failures = 3, grace = "0s", slow_start = "0s" }"#;
     let node = Node::with(stage, &Config::acting().service("shop", SLEEPER, keys))?;
     node.exec_within(testkit::system::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
     node.await_healthy();

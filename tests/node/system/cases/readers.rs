@@ -32,7 +32,7 @@ while (my $client = $server->accept) {
     print $client "HTTP/1.0 $code Status\r\n\r\n";
 }
 "#;
-const PROBE: &str = r#"probe = { http = "http://127.0.0.1:8080/", interval = "1s", grace = "0s" }"#;
+const PROBE: &str = r#"probe = { http = "http://127.0.0.1:8080/", interval = "1s", grace = "0s", slow_start = "0s" }"#;
 
 /// What one reader says of the node, and of one subject.
 #[derive(Clone, Debug, PartialEq)]

@@ -34,8 +34,7 @@ fn status_names_the_cause_of_a_failure_and_a_restart_that_hangs(stage: &'static 
                 echo ERROR unknown variable max_conections; echo ERROR Aborting; sleep 1; exit 7'\n";
     let unset = "[Service]\nEnvironmentFile=/etc/debian_version\nExecStart=/bin/sleep infinity\n";
     let stuck = "[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sleep infinity\nTimeoutStopSec=infinity\n";
-    let probe =
-        "[subjects.stuck.probe]\nexec = ['/usr/lib/probe', '!', '-e', '/run/wedged']\ninterval = '1s'\ngrace = '0s'";
+    let probe = "[subjects.stuck.probe]\nexec = ['/usr/lib/probe', '!', '-e', '/run/wedged']\ninterval = '1s'\ngrace = '0s'\nslow_start = '0s'";
     let node = Node::with(stage, &Config::acting().service("unset", unset, "").service("stuck", stuck, probe))?;
     std::fs::write(node.file("/etc/systemd/system/mariadb.service"), typo)?;
     std::fs::write(

@@ -120,7 +120,7 @@ fn a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails(
     let unit = "[Service]\nExecStartPre=touch /run/shop-works\nExecStart=sleep infinity\n";
     machine.prepare("/etc/systemd/system/shop.service", unit)?;
     let subject = "[subjects.shop]\nkind = 'unit'\nunit = 'shop.service'\n\
-        probe = { exec = ['/usr/bin/test', '-e', '/run/shop-works'], interval = '1s', failures = 3, grace = '0s' }\n";
+        probe = { exec = ['/usr/bin/test', '-e', '/run/shop-works'], interval = '1s', failures = 3, grace = '0s', slow_start = '0s' }\n";
     let node = Node::set_up(machine, &Config::acting().with(subject))?;
     set_timer(&node, "shop", "OnActiveSec=1");
     node.await_until("the timer starts it", || node.unit("shop.service").runs());

@@ -4,100 +4,67 @@ use zeta_bft_config::{default_node_toml, parse};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::paths::Paths;
 
-const LADDER: &str =
-    r#"ladder = [{ action = "restart" }, { action = "reset-failed" }, { action = "rollback" }, { action = "page" }]"#;
 const K3S: &str = "[subjects.k3s]\nkind = 'k3s'\ncredential = { token = '/etc/token' }\n";
 
 fn init_file() -> String {
     default_node_toml(&ClusterId::new("zeta").unwrap(), &NodeId::new("node").unwrap())
 }
 
-/// `init`'s file with nothing that is recommended, and a k3s whose pods are watched. Only lior keeps its `rollback`.
+/// `init`'s file, and a k3s whose pods are watched.
 fn bare_file() -> String {
-    let without_keys = init_file().replace("page_severities = true", "").replace("page_digest = \"08:00\"", "");
-    let (before_vera, vera) = without_keys.split_once("[personas.vera]").unwrap();
-
-    let otto = before_vera.replacen(LADDER, "", 1);
-    let vera = vera.replace(LADDER, "ladder = [{ action = 'restart' }]");
-    format!("{otto}[personas.vera]{vera}{K3S}pod_namespaces = ['*']\n")
+    format!("{}{K3S}pod_namespaces = ['*']\n", init_file())
 }
 
-fn report(text: &str, stopped: &[PersonaId], platform: Platform) -> DoctorReport {
+fn report(text: &str, platform: Platform) -> DoctorReport {
     let settings = parse(text, "node.toml", &Paths::below("/d".as_ref())).unwrap();
-    DoctorReport::from_sections(check(&settings, stopped, platform).as_slice())
+    DoctorReport::from_sections(check(&settings, platform).as_slice())
 }
 
-fn notes(text: &str, stopped: &[PersonaId]) -> Vec<String> {
-    let findings = report(text, stopped, Platform::Plain).findings;
+fn notes(text: &str) -> Vec<String> {
+    let findings = report(text, Platform::Plain).findings;
     findings.iter().map(|note| format!("{} {}", note.id, note.subject)).collect()
 }
 
 /// The first backquoted text of each note's advice.
 fn lines_to_add(platform: Platform) -> Vec<String> {
-    let findings = report(&bare_file(), &[], platform).findings;
+    let findings = report(&bare_file(), platform).findings;
     findings.iter().map(|note| note.fix.as_ref().unwrap().split('`').nth(1).unwrap().to_owned()).collect()
 }
 
 #[test]
 fn inits_file_gets_no_note_even_without_a_page_destination() {
-    assert_eq!(notes(&init_file(), &[]), [""; 0]);
+    assert_eq!(notes(&init_file()), [""; 0]);
 }
 
 #[test]
 fn each_setting_that_is_off_gets_a_note_that_leaves_the_exit_code_at_0() {
-    let expected = [
-        "severities-off page_severities",
-        "digest-off page_digest",
-        "rollback-off otto",
-        "rollback-off vera",
-        "safe-runbooks-off k3s",
-        "pod-logs-off k3s",
-    ];
-    assert_eq!(notes(&bare_file(), &[]), expected);
+    let expected = ["safe-runbooks-off k3s", "pod-logs-off k3s"];
+    assert_eq!(notes(&bare_file()), expected);
 
-    let report = report(&bare_file(), &[], Platform::Plain);
+    let report = report(&bare_file(), Platform::Plain);
     assert_eq!((report.exit_code(), report.warnings), (0, 0));
 }
 
 #[test]
 fn the_advised_lines_end_the_notes() {
-    let [severities, digest, ladder, step, command, pod_logs] = &lines_to_add(Platform::Plain)[..] else { panic!() };
+    let [command, pod_logs] = &lines_to_add(Platform::Plain)[..] else { panic!() };
     assert_eq!(command, "zeta-bft guard k3s --safe-runbooks");
 
-    let personas = bare_file()
-        .replace("[personas.otto]", &format!("[personas.otto]\n{ladder}"))
-        .replace("{ action = 'restart' }", &format!("{{ action = 'restart' }}, {step}"));
     let runbooks: Vec<_> = missing_safe_entries(&[]).map(|entry| format!("[runbooks.{}]\n", entry.name)).collect();
 
-    assert_eq!(notes(&format!("{severities}\n{digest}\n{personas}{pod_logs}\n{}", runbooks.concat()), &[]), [""; 0]);
+    assert_eq!(notes(&format!("{}{pod_logs}\n{}", bare_file(), runbooks.concat())), [""; 0]);
 }
 
 #[test]
 fn on_nixos_the_lines_are_nix() {
-    let expected = [
-        "zeta.bft.recommended = true;",
-        "zeta.bft.recommended = true;",
-        r#"{ action = "rollback"; }"#,
-        r#"{ action = "rollback"; }"#,
-        "zeta.bft.k3s.safeRunbooks = true;",
-        "zeta.bft.subjects.k3s.pod_logs = true;",
-    ];
+    let expected = ["zeta.bft.k3s.safeRunbooks = true;", "zeta.bft.subjects.k3s.pod_logs = true;"];
     assert_eq!(lines_to_add(Platform::NixOs), expected);
 
-    let text = report(&bare_file(), &[], Platform::NixOs).render();
+    let text = report(&bare_file(), Platform::NixOs).render();
     assert!(!text.contains("node.toml") && !text.contains("zeta-bft apply"), "{text}");
 }
 
 #[test]
-fn a_stopped_persona_and_one_with_a_command_need_no_rollback() {
-    let alexa = "[personas.alexa]\nvendor = 'alibaba-qwen'\ncommand = ['date']\n";
-    let found = notes(&(bare_file() + alexa), &[PersonaId::new("otto").unwrap()]);
-
-    let rollbacks: Vec<_> = found.iter().filter(|note| note.starts_with("rollback-off")).collect();
-    assert_eq!(rollbacks, ["rollback-off vera"]);
-}
-
-#[test]
 fn pods_that_are_not_watched_need_no_pod_logs() {
-    assert_eq!(notes(&(init_file() + K3S), &[]), ["safe-runbooks-off k3s"]);
+    assert_eq!(notes(&(init_file() + K3S)), ["safe-runbooks-off k3s"]);
 }

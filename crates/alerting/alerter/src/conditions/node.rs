@@ -127,8 +127,7 @@ fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option
 
 /// The condition for an entry of the node's problem list.
 ///
-/// It does not page while a boot excuses it, if a hold causes or covers it, or if its cause needs `page_severities` and
-/// that is off.
+/// It does not page while a boot excuses it, or if a hold causes or covers it.
 fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Condition {
     let ListedProblem { topic, subject, key, is_error, .. } = listed;
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
@@ -145,7 +144,6 @@ fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Conditi
     }
 
     let is_held = find_subject(context, topic).is_some_and(|subject| subject.is_held);
-    let lacks_severities = selector.needs_severities() && !context.facts.node.has_severities;
     let is_excused_by_boot = listed.is_normal_at_start && is_booting(context);
     Condition {
         readiness: if is_excused_by_boot { Readiness::NotYet } else { Readiness::AfterWait },
@@ -154,7 +152,7 @@ fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Conditi
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
         is_start_known: listed.is_start_known,
         is_ending: listed.is_ending,
-        is_silenced: listed.is_due_to_hold || is_held || lacks_severities,
+        is_silenced: listed.is_due_to_hold || is_held,
         ..Condition::new(topic.clone(), rule)
     }
 }

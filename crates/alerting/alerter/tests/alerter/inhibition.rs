@@ -308,20 +308,9 @@ fn failed_sandboxes_page_only_if_they_outlast_the_page_that_explains_them() {
 }
 
 #[test]
-fn the_newer_warnings_page_only_with_severities() {
-    for (cause, pages_without) in
-        [("cluster_dns", 0), ("k3s_tunnel", 0), ("k3s_peer", 0), ("k3s_rolled_back", 0), ("workload", 1)]
-    {
-        let mut bench = Bench::new();
-        bench.node.has_severities = false;
-        assert_eq!(
-            bench.list([listed(cause, Some("k3s"), Some("key"))]).run(HOUR).sent.len(),
-            pages_without,
-            "{cause}"
-        );
-
-        bench.node.has_severities = true;
-        assert_eq!(bench.run(60).sent.len(), 1, "{cause}");
+fn each_warning_about_k3s_pages() {
+    for cause in ["cluster_dns", "k3s_tunnel", "k3s_peer", "k3s_rolled_back", "workload"] {
+        assert_eq!(Bench::new().list([listed(cause, Some("k3s"), Some("key"))]).run(HOUR).sent.len(), 1, "{cause}");
     }
 }
 

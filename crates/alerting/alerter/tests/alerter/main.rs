@@ -1,7 +1,6 @@
 //! Tests the alerter on constructed facts. The core's tests and the simulator run it on a real warden's facts.
 
 mod inhibition;
-mod manual;
 mod news;
 mod repeats;
 mod restarts;
@@ -134,7 +133,7 @@ impl Bench {
             settings: settings(),
             alerter: Alerter::new(settings(), at(0)),
             warden: core::WardenFacts { subjects, ..core::WardenFacts::default() },
-            node: NodeFacts { has_severities: true, disks: Some(one_disk()), ..NodeFacts::default() },
+            node: NodeFacts { disks: Some(one_disk()), ..NodeFacts::default() },
             second: 0,
             sent: Vec::new(),
             open: Vec::new(),

@@ -14,17 +14,22 @@ fn a_critical_page_repeats_after_one_two_and_four_hours_and_then_every_eight() {
 }
 
 #[test]
-fn a_quota_repeats_daily_with_or_without_severities() {
-    for has_severities in [true, false] {
-        let mut bench = Bench::new();
-        bench.node.has_severities = has_severities;
-        bench.is_blocked("otto", Reason::Quota).run(49 * HOUR);
-        assert_eq!(bench.pages("environment"), hours(&[0, 24, 48]));
-    }
+fn a_quota_repeats_daily() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::Quota).run(49 * HOUR);
+    assert_eq!(bench.pages("environment"), hours(&[0, 24, 48]));
 }
 
 #[test]
-fn a_written_interval_holds_even_if_it_is_the_default() {
+fn reminders_that_slow_down_start_at_the_interval() {
+    let mut bench = Bench::new();
+    bench.settings.timing.page_interval = Duration::from_hours(3);
+    bench.restart_warden().fails("db", EXIT_1, RETRYING).run(26 * HOUR);
+    assert_eq!(bench.pages("ladder_spent"), hours(&[0, 3, 9, 17, 25]));
+}
+
+#[test]
+fn reminders_that_do_not_slow_down_keep_to_the_interval() {
     let mut bench = Bench::new();
     bench.settings.has_fixed_repeats = true;
     bench.restart_warden().fails("db", EXIT_1, RETRYING).is_blocked("otto", Reason::Quota);

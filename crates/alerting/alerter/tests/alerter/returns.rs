@@ -98,10 +98,3 @@ fn a_node_that_crashes_every_half_hour_keeps_its_warning_open() {
     }
     assert_eq!(bench.sent, ["0 unclean_boot", "86400 unclean_boot"]);
 }
-
-#[test]
-fn an_unclean_boot_pages_only_with_severities() {
-    let mut bench = Bench::new();
-    bench.node.has_severities = false;
-    assert_eq!(bench.list([listed("unclean_boot", None, None)]).run(HOUR).sent, NOTHING);
-}

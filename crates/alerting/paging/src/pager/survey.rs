@@ -1,7 +1,6 @@
 //! A snapshot of the node's state, and the facts that the alerter needs from it.
 
 use super::sent::SentAlerts;
-use crate::courier::PageRoutes;
 use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
@@ -30,7 +29,6 @@ impl NodeSurvey {
         &self,
         paths: &Paths,
         sent: &SentAlerts,
-        routes: &PageRoutes,
         reports: Option<&BTreeMap<String, WarningReports>>,
     ) -> NodeFacts {
         let problems = &self.overview.problems;
@@ -43,7 +41,6 @@ impl NodeSurvey {
         NodeFacts {
             listed_problems: problems.iter().filter_map(Problem::to_listed_problem).collect(),
             is_starting: is_starting || !self.is_complete,
-            has_severities: routes.has_severities,
             turned_off_personas: self.turned_off_personas().map(str::to_owned).collect(),
             unchecked_warnings: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },

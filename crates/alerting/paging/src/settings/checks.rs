@@ -15,6 +15,7 @@ use zeta_bft_settings::toml_source::{SourceError, SourceLocation};
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+const DIGEST_TIME: Time = Time::constant(8, 0, 0, 0);
 
 /// Checks the merged `[page]` table, and builds its settings. `header` is the position of the table, and `severities`
 /// is the value of `page_severities`.
@@ -23,8 +24,7 @@ pub fn from_table(
     header: &SourceLocation,
     severities: bool,
 ) -> Result<PageSettings, ConfigError> {
-    // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
-    // backward compatibility.
+    // A file that sets the page `command` also discards any timeout (`limit`) from earlier files.
     let command_file = table.get(|page| &page.command).and_then(|argv| table.file_index(&argv.location));
     let written_limit = table.get(|page| &page.limit).filter(|limit| table.file_index(&limit.location) >= command_file);
     let has_limit = written_limit.is_some();
@@ -32,11 +32,11 @@ pub fn from_table(
 
     let argv = table.get(|page| &page.command).map(|argv| argv.to_absolute_argv()).transpose()?;
     let command_resolved = match table.get(|page| &page.command_resolved) {
-        Some(key) if argv.is_none() => return key.refuse("`command_resolved` needs a `command`"),
+        Some(key) if *key.value && argv.is_none() => return key.refuse("`command_resolved` needs a `command`"),
         written => written.is_some_and(|key| *key.value),
     };
     let command_digest = match table.get(|page| &page.command_digest) {
-        Some(key) if argv.is_none() => return key.refuse("`command_digest` needs a `command`"),
+        Some(key) if *key.value && argv.is_none() => return key.refuse("`command_digest` needs a `command`"),
         written => written.is_some_and(|key| *key.value),
     };
     let ca = match table.get(|page| &page.ca) {
@@ -46,16 +46,21 @@ pub fn from_table(
 
     let addresses = parse_addresses(table)?;
     let webhook_digest = match table.get(|page| &page.webhook_digest) {
-        Some(key) if !addresses.contains_key(&Destination::Webhook) => {
+        Some(key) if *key.value && !addresses.contains_key(&Destination::Webhook) => {
             return key.refuse("`webhook_digest` needs a `webhook`");
         }
         written => written.is_some_and(|key| *key.value),
     };
     let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
-    let interval = match table.get(|page| &page.heartbeat_interval) {
-        Some(key) if !has_heartbeat => return key.refuse("`heartbeat_interval` needs a `heartbeat`"),
-        written => duration_in_range(written, HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?,
-    };
+    let interval_key = || table.get(|page| &page.heartbeat_interval);
+    let interval =
+        duration_in_range(interval_key(), HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?;
+    if !has_heartbeat
+        && interval != HEARTBEAT_INTERVAL
+        && let Some(key) = interval_key()
+    {
+        return key.refuse("`heartbeat_interval` needs a `heartbeat`");
+    }
     if addresses.is_empty() && argv.is_none() {
         return header.refuse(format!("[page] needs a destination: {}", destination_keys()));
     }
@@ -74,10 +79,15 @@ pub fn from_table(
     })
 }
 
-/// Parses the value of `page_digest`.
-pub fn parse_digest_time(written: &Located<'_, String>) -> Result<Time, ConfigError> {
-    let parsed = Time::strptime("%H:%M", written.value);
-    parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\""))
+/// Parses the value of `page_digest`. `None` turns the digest off.
+pub fn parse_digest_time(written: Option<Located<'_, String>>) -> Result<Option<Time>, ConfigError> {
+    let Some(written) = written else { return Ok(Some(DIGEST_TIME)) };
+    if written.value == "off" {
+        return Ok(None);
+    }
+
+    let parsed = Time::strptime("%H:%M", written.value).map(Some);
+    parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\", or \"off\""))
 }
 
 /// Lists the keys that configure a destination, for an error message: "`a`, `b` or `c`".

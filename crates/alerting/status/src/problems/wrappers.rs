@@ -131,6 +131,13 @@ fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
 /// Reports that `name` has spent what the configuration's `table` allows. The node stays healthy. Older releases
 /// publish no amount.
 pub fn cost_limit_problem(name: &str, spent: Option<SpentLimit>, table: &str) -> Problem {
+    if let Some(limit @ SpentLimit::Unmeasured(usage)) = spent {
+        let next_step = format!("{}, then {}.", usage.remedy_text(table), current_platform().apply_config_advice());
+        let problem =
+            Problem::new(ProblemKind::Idle, Severity::Warning, format!("{name} runs no model: {limit}"), next_step);
+        return Problem { attention: Some(Attention::Needed), ..problem.with_page_cause(PageCause::CostLimit) };
+    }
+
     let amount = spent.map_or_else(|| "its cost_usd_per_day".to_owned(), |spent| spent.to_string());
     let text = format!("{name} has spent {amount}; ticks resume at 00:00 UTC");
     let problem = Problem::new(ProblemKind::Idle, Severity::Notice, text, raise_limits_advice(table));

@@ -139,7 +139,7 @@ fn restraint_prospect(context: SubjectContext<'_>, restraint: &Restraint, exit: 
         Restraint::AnswersWithError => explained_prospect(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
-                "See `journalctl -u {unit}`. Only a `ladder` repairs this answer. To restart it now, {}.",
+                "See `journalctl -u {unit}`. Only the probe's `restart_on_error` repairs this answer. To restart it now, {}.",
                 advice::systemctl_phrase("restart", name, context.setup)
             ),
         ),
@@ -161,7 +161,7 @@ fn delayed_restart_prospect(context: SubjectContext<'_>, why: &str, until: Times
     explained_prospect(
         format!("{why}, so it is restarted only in {minutes} min"),
         format!(
-            "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent that, set the probe's `grace`, or run \
+            "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent that, raise the probe's `slow_start`, or run \
              `zeta-bft hold {name} --reason TEXT`."
         ),
     )

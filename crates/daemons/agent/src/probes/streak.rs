@@ -5,34 +5,15 @@
 //!
 //! The verdict's reason tells the warden whether a restart can help. It asks for one only after a whole series of
 //! failures that suggest so. One time-out among a busy service's answers does not. Nor does silence, until it has
-//! outlasted the [`RestartTolerance`].
+//! outlasted the subject's [`RepairRules::max_silence`].
 
 use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::policy::{Timing, WrittenKeys, paging_delay};
+use zeta_bft_core::protocol::policy::RepairRules;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_settings::duration::human_duration;
-
-/// What a running service may do without a restart.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RestartTolerance {
-    /// How long it may be silent, from the first probe that it does not answer.
-    max_silence: Duration,
-    /// False if the operator wrote the subject's ladder, which then runs whatever the service answers.
-    excuses_errors: bool,
-}
-
-impl RestartTolerance {
-    /// By default, a service may answer with errors, and be silent for a while. If the operator configured the `ladder`
-    /// or `failures`, no silence is tolerated, and with a `ladder` no errors either.
-    pub(crate) fn new(written: WrittenKeys, timing: &Timing) -> Self {
-        // 3 minutes by default, so that the restart comes before the page.
-        let silence = if written.ladder || written.failures { Duration::ZERO } else { paging_delay(timing) * 3 / 5 };
-        Self { max_silence: silence, excuses_errors: !written.ladder }
-    }
-}
 
 /// The service's status according to the probes so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,12 +51,12 @@ pub(super) struct FailureStreak {
     /// When the present silence began: the start of the first probe in a series that got no answer.
     silent_since: Option<Timestamp>,
     has_passed: bool,
-    tolerance: RestartTolerance,
+    rules: RepairRules,
 }
 
 impl FailureStreak {
-    pub(super) fn new(has_passed: bool, patience: RestartTolerance) -> Self {
-        Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, tolerance: patience }
+    pub(super) fn new(has_passed: bool, rules: RepairRules) -> Self {
+        Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, rules }
     }
 
     pub(super) fn has_passed(&self) -> bool {
@@ -85,7 +66,7 @@ impl FailureStreak {
     /// Resets the failure count, as after the unit was restarted, stopped, frozen or reloaded. The start of a silence
     /// is kept, because frequent reloads would otherwise keep a hung service from being restarted.
     pub(super) fn reset_failures(&mut self) {
-        *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.tolerance) };
+        *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.rules) };
     }
 
     /// Forgets a silence from before the service was started or the node resumed.
@@ -132,7 +113,7 @@ impl FailureStreak {
         let excuse = match failure {
             ProbeFailure::Starved => Some(ProbeStatus::Starved),
             ProbeFailure::Dead | ProbeFailure::Silent => None,
-            ProbeFailure::Unavailable | ProbeFailure::Unclear if !self.tolerance.excuses_errors => None,
+            ProbeFailure::Unavailable | ProbeFailure::Unclear if self.rules.restarts_on_error => None,
             ProbeFailure::Unavailable => Some(ProbeStatus::Unavailable),
             ProbeFailure::Unclear => Some(ProbeStatus::Unclear),
         };
@@ -144,7 +125,7 @@ impl FailureStreak {
             self.excuse = excuse;
         }
 
-        let max_silence = self.tolerance.max_silence;
+        let max_silence = self.rules.max_silence;
         let may_be_busy =
             failure == ProbeFailure::Silent && self.silent_since.is_some_and(|since| began < since + max_silence);
 

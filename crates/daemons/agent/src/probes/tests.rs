@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use zeta_bft_backend::starvation::ProcessCondition;
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::policy::{Timing, WrittenKeys};
+use zeta_bft_core::protocol::policy::RepairRules;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(100);
@@ -173,15 +173,15 @@ enum Event {
 
 const DEAD: Event = Event::Fail(Dead);
 
-fn status_after(events: &[Event], ladder: bool) -> ProbeStatus {
-    status_with(WrittenKeys { ladder, ..WrittenKeys::default() }, events)
+fn status_after(events: &[Event], is_eager: bool) -> ProbeStatus {
+    status_with(if is_eager { zeta_bft_core::fixture::EAGER_RULES } else { RepairRules::default() }, events)
 }
 
 /// The events are 10 s apart.
-fn status_with(written: WrittenKeys, events: &[Event]) -> ProbeStatus {
+fn status_with(rules: RepairRules, events: &[Event]) -> ProbeStatus {
     let target = ProbeTarget::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
-    let mut streak = FailureStreak::new(false, RestartTolerance::new(written, &Timing::default()));
+    let mut streak = FailureStreak::new(false, rules);
     let mut status = ProbeStatus::Starting;
     for (number, event) in (0..).zip(events) {
         let now = Timestamp::ZERO + Duration::from_secs(10 * number);
@@ -278,12 +278,15 @@ fn a_running_service_is_broken_only_after_three_minutes_without_any_answer() {
 }
 
 #[test]
-fn written_failures_end_the_wait_for_a_silent_service_but_only_a_ladder_restarts_one_that_answers() {
+fn the_wait_for_a_silent_service_and_the_restart_of_one_that_answers_are_separate_switches() {
     let thrice = |failure| [Event::Pass, Event::Fail(failure), Event::Fail(failure), Event::Fail(failure)];
-    let failures = WrittenKeys { failures: true, ..WrittenKeys::default() };
-    assert_eq!(status_after(&thrice(Silent), true), ProbeStatus::Broken);
-    assert_eq!(status_with(failures, &thrice(Silent)), ProbeStatus::Broken);
-    assert_eq!(status_with(failures, &thrice(Unavailable)), ProbeStatus::Unavailable);
+    let no_silence = RepairRules { max_silence: Duration::ZERO, ..RepairRules::default() };
+    assert_eq!(status_with(no_silence, &thrice(Silent)), ProbeStatus::Broken);
+    assert_eq!(status_with(no_silence, &thrice(Unavailable)), ProbeStatus::Unavailable);
+
+    let on_error = RepairRules { restarts_on_error: true, ..RepairRules::default() };
+    assert_eq!(status_with(on_error, &thrice(Silent)), ProbeStatus::Silent(on_error.max_silence));
+    assert_eq!(status_with(on_error, &thrice(Unavailable)), ProbeStatus::Broken);
 }
 
 #[test]

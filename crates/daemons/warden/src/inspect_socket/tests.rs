@@ -19,7 +19,7 @@ fn socket() -> (InspectSocket, Inbox) {
         digest: Digest::default(),
         mode: Mode::Act,
         subjects: BTreeMap::new(),
-        node_per_day: Policy::NODE_PER_DAY,
+        node_per_day: Some(30),
         drill: false,
         timing: Timing::default(),
     };

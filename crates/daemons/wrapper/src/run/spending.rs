@@ -105,8 +105,14 @@ impl CostTracker {
         UsageCounts::from_run(own_spending.usage(), self.charge_micros(job, &own_spending, None).await)
     }
 
-    /// What this run alone has spent. A CLI may report the totals of a resumed session, which include earlier runs.
+    /// What this run alone has spent, at the configured price if its CLI reports no cost.
     async fn spent_by_this_run(&mut self, job: &TickJob, reported: RunSpending) -> RunSpending {
+        let price = job.wrapper.token_price(job.persona.as_str());
+        self.without_earlier_runs(job, reported).await.with_price(price)
+    }
+
+    /// A CLI may report the totals of a resumed session, which include earlier runs.
+    async fn without_earlier_runs(&mut self, job: &TickJob, reported: RunSpending) -> RunSpending {
         let Some(cli) = job.harness.or_else(|| job.wrapper.settings.likely_cli()) else { return reported };
         let file = state_file(job, "sessions.json");
         let totals = self.totals.get_or_insert_with(|| counts_file::read_or_default(&file));

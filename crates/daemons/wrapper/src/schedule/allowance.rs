@@ -79,6 +79,7 @@ impl DailyAllowance {
     }
 
     pub(crate) async fn charge_question(self: &Arc<Self>, usage: TokenUsage) {
+        let usage = usage.with_price(self.wrapper.token_price(self.wrapper.persona.as_str()));
         self.lock_counts()
             .questions
             .add(today_utc(), UsageCounts::from_run(Some(usage), usage.cost_usd.map_or(0, usd_to_micros)));

@@ -114,7 +114,7 @@ impl WorkTracker {
         }
 
         let used = self.used_today();
-        let must_retry = std::mem::take(&mut self.must_retry);
+        let must_retry = std::mem::take(&mut self.must_retry) && self.settings.limits.unmeasured.is_none();
         let idle = if !must_retry && used.reaches_any_limit(self.settings.limits, 1) {
             Some(IdleReason::DailyLimit)
         } else if self.has_work(runner).await? {

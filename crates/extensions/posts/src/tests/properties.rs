@@ -170,7 +170,7 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
         let (mut world, catalogue, wanted) = random_node(dice);
         world.plan.rotation = Some(random_rotation(dice));
         world.plan.personas[0].limits.ticks = Some(15);
-        world.plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(30), tokens: None, cost_usd: None });
+        world.plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(30), ..DailyLimits::default() });
 
         for _ in 0..STEPS {
             disturb(&mut world, dice);

@@ -234,9 +234,9 @@ fn a_wrapper_alternates_between_its_own_persona_and_visiting_personas() {
 #[test]
 fn daily_limits_reset_each_day_and_visiting_personas_get_half_of_a_vendors_limit() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
-    plan.personas[0].limits = DailyLimits { ticks: None, tokens: None, cost_usd: Some(1.0) };
+    plan.personas[0].limits = DailyLimits { cost_usd: Some(1.0), ..DailyLimits::default() };
     plan.personas[1].tick_interval = Duration::ZERO;
-    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(10), tokens: None, cost_usd: None });
+    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(10), ..DailyLimits::default() });
     let mut world = World::new(plan);
     for _day in 0..2 {
         let ticks = world.run(20 * MINUTE, good);
@@ -398,7 +398,7 @@ fn a_wrapper_that_is_broken_only_during_a_hold_causes_no_failover() {
 #[test]
 fn a_skipped_tick_neither_counts_towards_the_daily_limit_nor_ends_a_cooldown() {
     let mut plan = plan(&catalogue(), &[]);
-    plan.personas[1].limits = DailyLimits { ticks: Some(2), tokens: None, cost_usd: None };
+    plan.personas[1].limits = DailyLimits { ticks: Some(2), ..DailyLimits::default() };
     let mut world = World::new(plan);
     world.run(10 * SECOND, fails_on("anthropic", OUTAGE));
     world.pace.was_skipped = true;
@@ -433,7 +433,7 @@ fn a_wrappers_request_to_slow_down_lengthens_only_the_next_wait() {
 #[test]
 fn a_question_counts_once_for_its_own_vendor_and_day() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
-    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(3), tokens: None, cost_usd: None });
+    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(3), ..DailyLimits::default() });
     let used = |ticks| UsageCounts { ticks, ..UsageCounts::default() };
     let mut usage = DailyUsage { day: 7, lines: [("openai".to_owned(), used(1))].into(), ..DailyUsage::default() };
 
@@ -455,7 +455,7 @@ fn a_question_counts_once_for_its_own_vendor_and_day() {
 fn a_tick_may_cost_the_least_that_its_persona_its_vendor_and_the_guests_have_left() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
     plan.personas[1].limits.cost_usd = Some(8.0);
-    plan.line_limits.insert("openai".into(), DailyLimits { ticks: None, tokens: None, cost_usd: Some(10.0) });
+    plan.line_limits.insert("openai".into(), DailyLimits { cost_usd: Some(10.0), ..DailyLimits::default() });
     let as_guest = plan.personas[1].placements.iter().find(|it| it.model_line == "openai").unwrap();
     let spent = |name: &str, usd: u64| {
         [(name.to_owned(), UsageCounts { ticks: 1, cost_micros: usd * 1_000_000, tokens: 0 })].into()

@@ -1,6 +1,5 @@
 //! Reads and validates `[subjects.NAME.probe]`.
 
-use super::subjects::GRACE_RANGE;
 use crate::ConfigError;
 use crate::Inputs;
 use crate::fragments::ProbeFragment;
@@ -27,15 +26,14 @@ pub(super) fn from_inputs(
     for (name, header) in inputs.keys_with_locations(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
         let keys = inputs.subtable(|file| file.subjects.get(name)?.probe.as_ref());
-        let has_probe = keys.any_file(|_| true);
-        if !has_probe {
+        if !policy.rules.has_probe {
             continue;
         }
         if policy.kind != SubjectKind::Unit {
             let message = format!("{name} cannot have a `probe`: only subjects with kind = \"unit\" can");
             return header.refuse(message);
         }
-        probes.insert(subject.clone(), read_probe(&keys, name, &header, timing)?);
+        probes.insert(subject.clone(), read_probe(&keys, name, &header, policy.rules.grace, timing)?);
     }
     Ok(probes)
 }
@@ -46,6 +44,7 @@ fn read_probe(
     keys: &MergedTable<&ProbeFragment>,
     name: &str,
     header: &SourceLocation,
+    grace: Duration,
     timing: &Timing,
 ) -> Result<Probe, ConfigError> {
     let seconds = Duration::from_secs;
@@ -65,7 +64,7 @@ fn read_probe(
         interval: duration_in_range(keys.get(|p| &p.interval), seconds(10), shortest..=seconds(3600))?,
         timeout,
         failures,
-        grace: duration_in_range(keys.get(|p| &p.grace), seconds(60), GRACE_RANGE)?,
+        grace,
     })
 }
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{
-    Action, BudgetPolicy, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy, WrittenKeys,
+    Action, BudgetPolicy, Consent, Policy, RepairRules, RungPolicy, SubjectKind, SubjectPolicy,
 };
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
@@ -28,7 +28,8 @@ use zeta_bft_settings::repairs::{ActionWord, BudgetFragment, ConsentWord, RungFr
 use zeta_bft_settings::toml_source::SourceLocation;
 
 const MAX_STEPS: usize = 16;
-pub(super) const GRACE_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(24);
+const PROBE_GRACE: Duration = Duration::from_secs(60);
+const WAIT_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(24);
 const ROLLBACK_LIMIT: Duration = Duration::from_mins(5);
 
 /// Builds every subject's policy. `users` is `None` under `--dir`, where one user runs everything.
@@ -44,7 +45,7 @@ pub(super) fn from_inputs(
 
     for (id, persona) in personas {
         let header = &persona_places[id.as_str()];
-        let wrapper = builder.wrapper_policy(id, &persona.vendor, header)?;
+        let wrapper = builder.wrapper_policy(id, persona, header)?;
         subjects.insert(SubjectName::wrapper(id), wrapper);
 
         let default = SubjectPolicy {
@@ -88,7 +89,7 @@ impl SubjectBuilder<'_> {
     fn wrapper_policy(
         &mut self,
         id: &PersonaId,
-        vendor: &VendorId,
+        persona: &PersonaSettings,
         header: &SourceLocation,
     ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
@@ -98,10 +99,12 @@ impl SubjectBuilder<'_> {
         let user = table.get(|p| &p.user);
         let uid = table.get(|p| &p.uid);
 
-        let written_ladder = table.last_list(|p| p.ladder.as_ref());
-        let is_ladder_written = written_ladder.is_some();
-        let ladder = match written_ladder {
+        let rollback = Action::Rollback { limit: ROLLBACK_LIMIT };
+        let ladder = match table.last_list(|p| p.ladder.as_ref()) {
             Some(list) => self.read_ladder(&list, header, None, Some(id))?,
+            None if persona.cli().is_some() => {
+                quorum_ladder([Action::Restart, Action::ResetFailed, rollback, Action::Page])
+            }
             None => Policy::persona_ladder(),
         };
 
@@ -119,7 +122,7 @@ impl SubjectBuilder<'_> {
         let is_wrapper_or_agent = true;
         Ok(SubjectPolicy {
             kind: SubjectKind::Wrapper(id.clone()),
-            vendor: Some(vendor.clone()),
+            vendor: Some(persona.vendor.clone()),
             unit: self.reserve_unit_name(
                 &SubjectName::wrapper(id),
                 unit,
@@ -131,7 +134,7 @@ impl SubjectBuilder<'_> {
             exit_zero: ExitZero::Operator,
             ladder,
             budget: read_budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
-            written_keys: WrittenKeys { ladder: is_ladder_written, ..WrittenKeys::default() },
+            rules: RepairRules::default(),
         })
     }
 
@@ -179,17 +182,6 @@ impl SubjectBuilder<'_> {
         let uid = table.get(|s| &s.uid);
         let ladder = table.last_list(|s| s.ladder.as_ref());
         let exit0 = table.get(|s| &s.exit0);
-        let probe = inputs.subtable(|file| file.subjects.get(name)?.probe.as_ref());
-        let grace = probe.get(|p| &p.grace).or(table.get(|s| &s.grace));
-        let grace = grace.map(|at| duration_in_range(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
-        let has_probe = probe.any_file(|_| true);
-        let written = WrittenKeys {
-            exit0: exit0.is_some(),
-            ladder: ladder.is_some(),
-            probe: has_probe,
-            failures: probe.get(|p| &p.failures).is_some(),
-            grace,
-        };
 
         let default_user = default.kind.persona().map(|persona| users::default_agent_user(persona.as_str()));
         let data_dir = k3s::data_dir(inputs, name)?;
@@ -206,7 +198,7 @@ impl SubjectBuilder<'_> {
                 None => default.ladder,
             },
             budget: read_budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
-            written_keys: written,
+            rules: read_rules(inputs, name, &default.kind)?,
             ..default
         })
     }
@@ -379,8 +371,34 @@ pub(super) fn default_unit_policy() -> SubjectPolicy {
         exit_zero: ExitZero::Operator,
         ladder: quorum_ladder([Restart, ResetFailed, ResetFailed, ResetFailed, Page]),
         budget: Policy::PERSONA_BUDGET,
-        written_keys: WrittenKeys::default(),
+        rules: RepairRules::default(),
     }
+}
+
+/// Reads the keys of `[subjects.NAME]` and of its probe that say how patient repairs are.
+fn read_rules(inputs: &Inputs, name: &str, kind: &SubjectKind) -> Result<RepairRules, ConfigError> {
+    let table = inputs.subtable(|file| file.subjects.get(name));
+    let probe = inputs.subtable(|file| file.subjects.get(name)?.probe.as_ref());
+    let has_probe = probe.any_file(|_| true);
+    let default = RepairRules::default();
+
+    let grace = if *kind == SubjectKind::K3s {
+        duration_in_range(table.get(|s| &s.grace), zeta_bft_k3s::settings::config::DEFAULT_GRACE, WAIT_RANGE)?
+    } else if has_probe {
+        duration_in_range(probe.get(|p| &p.grace), PROBE_GRACE, WAIT_RANGE)?
+    } else {
+        default.grace
+    };
+
+    Ok(RepairRules {
+        has_exit_zero_rule: table.get(|s| &s.exit0).is_some(),
+        reruns_failed_job: table.get(|s| &s.rerun_failed_job).is_some_and(|at| *at.value),
+        has_probe,
+        restarts_on_error: probe.get(|p| &p.restart_on_error).is_some_and(|at| *at.value),
+        max_silence: duration_in_range(probe.get(|p| &p.silence), default.max_silence, WAIT_RANGE)?,
+        slow_start: duration_in_range(probe.get(|p| &p.slow_start), default.slow_start.max(grace), WAIT_RANGE)?,
+        grace,
+    })
 }
 
 /// A ladder whose steps each need only the quorum's consent.
@@ -396,30 +414,18 @@ fn read_budget<'a>(
 ) -> Result<BudgetPolicy, ConfigError> {
     let table = inputs.subtable(table);
     let refills = Duration::from_secs(1)..=Duration::from_hours(30 * 24);
-    Ok(BudgetPolicy {
+    let budget = BudgetPolicy {
         refill: duration_in_range(table.get(|budget| &budget.refill), default.refill, refills)?,
         capacity: count_in_range("capacity", table.get(|budget| &budget.capacity), default.capacity, 1000)?,
         per_day: count_in_range("per_day", table.get(|budget| &budget.per_day), default.per_day, 1000)?,
-    })
-}
+        ..default
+    };
 
-/// Finds the repair limits that the configuration leaves at their defaults.
-pub(super) fn default_limits<'a>(inputs: &Inputs, subjects: impl Iterator<Item = &'a SubjectName>) -> DefaultLimits {
-    let node_per_day = inputs.last_value(|file| file.policy.node_per_day.as_ref()).is_none();
-    let mut defaults = DefaultLimits { is_node_limit_default: node_per_day, ..DefaultLimits::default() };
-    for subject in subjects {
-        let name = subject.as_str();
-        let table = inputs.subtable(|file| {
-            let persona_budget = file.personas.get(name).map(|persona| &persona.budget);
-            persona_budget.or(file.subjects.get(name).map(|subject| &subject.budget))
-        });
-        if table.get(|budget| &budget.per_day).is_some() {
-            continue;
-        }
-        defaults.subjects_with_default_per_day.insert(subject.clone());
-        if table.get(|budget| &budget.capacity).is_none() && table.get(|budget| &budget.refill).is_none() {
-            defaults.subjects_with_default_budget.insert(subject.clone());
-        }
-    }
-    defaults
+    // An operator who has chosen a limit expects it to cover every repair.
+    let is_hard_by_default = default.is_hard_cap || budget != default;
+    Ok(BudgetPolicy {
+        is_hard_cap: table.get(|budget| &budget.hard_cap).map_or(is_hard_by_default, |at| *at.value),
+        counts_preventive_runs: budget.per_day != default.per_day,
+        ..budget
+    })
 }

@@ -41,7 +41,7 @@ impl Node {
     }
 
     fn per_day(&self) -> u32 {
-        load(&self.paths).unwrap().policy.node_per_day
+        load(&self.paths).unwrap().policy.node_per_day.unwrap()
     }
 }
 

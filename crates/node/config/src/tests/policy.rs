@@ -25,7 +25,6 @@ fn a_personas_wrapper_and_agent_are_both_subjects_and_k3s_has_its_own_defaults()
         ("zeta-otto.service", "zeta-bft-agent@otto.service")
     );
     assert_eq!(subject("otto/agent").vendor, Some(VendorId::new("anthropic").unwrap()));
-    assert_eq!(subject("otto").ladder, Policy::persona_ladder());
     assert_eq!((subject("k3s").budget, subject("k3s").vendor.clone()), (Policy::K3S_BUDGET, None));
 }
 
@@ -80,9 +79,9 @@ fn drill_mode_lifts_only_the_selected_repair_limits() {
     let parsed = |more: &str| parse(&with(more), "node.toml", &paths()).unwrap().policy;
     let all = parsed("[policy.drill]\nenabled = true\n");
     assert_eq!((all.drill, all.timing), (true, Timing::drill()));
-    assert!(all.subjects.values().all(|subject| subject.budget == Policy::DRILL_BUDGET));
+    assert!(all.subjects.values().all(|subject| subject.budget.per_day == Policy::DRILL_BUDGET.per_day));
     let some = parsed("[policy.drill]\nenabled = true\nlift_budgets = false\n");
-    assert_eq!((some.node_per_day, some.timing.cool_down), (Policy::NODE_PER_DAY, Duration::ZERO));
+    assert_eq!((some.node_per_day, some.timing.cool_down), (None, Duration::ZERO));
     assert!(!parsed("[policy.drill]\nlift_budgets = true\n").drill);
 }
 
@@ -90,34 +89,4 @@ fn drill_mode_lifts_only_the_selected_repair_limits() {
 fn the_built_in_timeouts_are_consistent() {
     timing::check(&Timing::default()).unwrap();
     timing::check(&Timing::drill()).unwrap();
-}
-
-#[test]
-fn a_limit_counts_as_written_even_if_it_equals_the_default() {
-    let defaults = |lines| parse(&with(lines), "node.toml", &paths()).unwrap().default_limits;
-    let plain = defaults("");
-    assert!(
-        plain.is_node_limit_default
-            && plain.subjects_with_default_budget.len() == 6
-            && plain.subjects_with_default_per_day.len() == 6,
-        "{plain:?}"
-    );
-
-    let written = defaults(
-        "[personas.otto.budget]\ncapacity = 5\n[subjects.'vera/agent'.budget]\nper_day = 12\n[policy]\nnode_per_day = 30\n",
-    );
-    let hard_caps: Vec<_> = plain
-        .subjects_with_default_budget
-        .difference(&written.subjects_with_default_budget)
-        .map(SubjectName::as_str)
-        .collect();
-    let daily: Vec<_> = plain
-        .subjects_with_default_per_day
-        .difference(&written.subjects_with_default_per_day)
-        .map(SubjectName::as_str)
-        .collect();
-    assert_eq!(
-        (hard_caps, daily, written.is_node_limit_default),
-        (vec!["otto", "vera/agent"], vec!["vera/agent"], false)
-    );
 }

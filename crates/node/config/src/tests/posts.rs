@@ -134,22 +134,31 @@ fn a_persona_keeps_its_default_prompt_on_every_vendor() {
 }
 
 #[test]
-fn a_limit_that_a_cli_cannot_enforce_gets_a_note_with_and_without_posts() {
-    let no_cost = |name: &str| {
-        format!("{name}: `cost_usd_per_day` cannot limit codex, which reports no cost. Use `limits.tokens_per_day`")
+fn a_limit_on_what_a_cli_does_not_report_needs_a_price_or_another_limit() {
+    let texts = |files: &[&str]| {
+        Vec::from_iter(crate::limits::list_unmeasured(&load(files).unwrap()).into_iter().map(|limit| limit.text))
     };
-    let plain = "otto: `tokens_per_day` cannot limit claude, whose plain text has no usage. Use `limits.ticks_per_day`";
-    let notes = |files: &[&str]| crate::limits::ineffective_limit_notes(&load(files).unwrap());
+    let no_cost = |name: &str| [format!("{name}: `cost_usd_per_day` cannot limit a CLI that reports no cost")];
     let base = default_up_toml(true);
     let cost = "[personas]\notto.limits.cost_usd_per_day = 2\nvera.limits.cost_usd_per_day = 2\n";
+    let price = "personas.vera.limits.usd_per_million_tokens = 5";
 
     for posts in ["", "[posts]"] {
-        assert_eq!(notes(&[&base, posts, cost]), [no_cost("vera")]);
-        assert_eq!(notes(&[&base, posts, "personas.vera.limits.tokens_per_day = 5"]), [""; 0]);
+        assert_eq!(texts(&[&base, posts, cost]), no_cost("vera"));
+        assert_eq!(texts(&[&base, posts, cost, price]), [""; 0]);
+        assert_eq!(texts(&[&base, posts, cost, "personas.vera.limits.tokens_per_day = 5"]), [""; 0]);
     }
-    assert_eq!(notes(&[&base, "[posts]", "model_lines.openai.limits.cost_usd_per_day = 2"]), [no_cost("openai")]);
+
+    let of_vendor = "model_lines.openai.limits.cost_usd_per_day = 2";
+    assert_eq!(texts(&[&base, "[posts]", of_vendor]), no_cost("openai"));
+    assert_eq!(texts(&[&base, "[posts]", of_vendor, price]), [""; 0]);
+
+    let otto_as_guest = "[personas.otto]\nlimits.cost_usd_per_day = 2\n";
+    assert_eq!(texts(&[&base, "[posts]", OTTO_MAY_USE_OPENAI, otto_as_guest]), no_cost("otto"));
+    assert_eq!(texts(&[&base, "[posts]", OTTO_MAY_USE_OPENAI, otto_as_guest, price]), [""; 0]);
 
     let otto = |command: &str| format!("[personas.otto]\ncommand = {command}\nlimits.tokens_per_day = 5\n");
-    assert_eq!(notes(&[&default_up_toml(false), &otto("['claude', '-p', 'go']")]), [plain]);
-    assert_eq!(notes(&[&default_up_toml(false), &otto("['/srv/tick.sh']")]), [""; 0]);
+    let plain = ["otto: its limits cannot hold for a CLI that reports no tokens"];
+    assert_eq!(texts(&[&default_up_toml(false), &otto("['claude', '-p', 'go']")]), plain);
+    assert_eq!(texts(&[&default_up_toml(false), &otto("['/srv/tick.sh']")]), [""; 0]);
 }

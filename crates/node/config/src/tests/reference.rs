@@ -96,12 +96,12 @@ fn is_for_built_in_rules(position: &Position) -> bool {
     })
 }
 
-/// The full path of each key that `page` lists.
+/// The full path of each key that the reference lists, and the next cell of its row.
 ///
 /// A Markdown table lists keys if its first column is "Key". The paragraph above it names the TOML tables that have
 /// these keys, or none for the top level. A word in capitals stands for a name.
-fn listed_keys(page: &str) -> Vec<String> {
-    let paragraphs: Vec<&str> = page.split("\n\n").collect();
+pub(super) fn listed_keys() -> Vec<(String, &'static str)> {
+    let paragraphs: Vec<&str> = PAGE.split("\n\n").collect();
     let mut listed = Vec::new();
 
     for pair in paragraphs.windows(2).filter(|pair| pair[1].starts_with("| Key |")) {
@@ -112,8 +112,9 @@ fn listed_keys(page: &str) -> Vec<String> {
         }
 
         for row in pair[1].lines().skip(2) {
-            let (key, _) = row.trim_start_matches("| `").split_once("` |").expect("a row starts with its key");
-            listed.extend(prefixes.iter().map(|prefix| with_one_placeholder(&format!("{prefix}{key}"))));
+            let (key, rest) = row.trim_start_matches("| `").split_once("` | ").expect("a row starts with its key");
+            let cell = rest.split(" |").next().unwrap();
+            listed.extend(prefixes.iter().map(|prefix| (with_one_placeholder(&format!("{prefix}{key}")), cell)));
         }
     }
     listed
@@ -131,7 +132,7 @@ fn the_reference_lists_each_accepted_key_once_and_no_other() {
         positions.iter().filter(|position| !is_for_built_in_rules(position)).map(Position::path).collect();
 
     let mut listed = BTreeSet::new();
-    for key in listed_keys(PAGE) {
+    for (key, _) in listed_keys() {
         assert!(listed.insert(key.clone()), "the reference lists {key} twice");
     }
 

@@ -78,7 +78,7 @@ pub use transactions::{RunbookCommandEnd, RunbookFate, RunbookStore};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
-use super::policy::{DefaultLimits, Policy};
+use super::policy::Policy;
 use super::roster::Roster;
 use super::runbook::Runbook;
 use super::signing::SigningKey;
@@ -101,7 +101,6 @@ pub struct KernelConfig<C> {
     pub key: SigningKey,
     pub roster: Arc<Roster>,
     pub policy: Arc<Policy>,
-    pub default_limits: DefaultLimits,
     pub runbooks: Vec<Runbook>,
     pub boot: BootId,
     pub codec: C,
@@ -122,7 +121,6 @@ pub struct Kernel<C, P> {
     key: Arc<SigningKey>,
     roster: Arc<Roster>,
     policy: Arc<Policy>,
-    default_limits: Arc<DefaultLimits>,
     boot: BootId,
     codec: C,
     instance: WardenInstance,
@@ -167,11 +165,10 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
         now: Timestamp,
         wall_ms: u64,
     ) -> StartedKernel<C, P> {
-        let KernelConfig { key, roster, policy, default_limits, runbooks, boot, codec, entropy } = config;
+        let KernelConfig { key, roster, policy, runbooks, boot, codec, entropy } = config;
         let total_uptime = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let mut kernel = Self {
             key: Arc::new(key),
-            default_limits: Arc::new(default_limits),
             boot,
             codec,
             instance: WardenInstance(recovered.instance.0.saturating_add(1)),
@@ -189,7 +186,7 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             session_nonces: BTreeMap::new(),
             status_version: 0,
             subjects: BTreeMap::new(),
-            node_ledger: budgets::recover_ledger(recovered, None, &budgets::node_budget(&policy), total_uptime),
+            node_ledger: budgets::recover_ledger(recovered, None, &budgets::NODE_BUDGET, total_uptime),
             holds: orders::recover_holds(recovered, now, wall_ms),
             fleet_hold: None,
             runbooks: RunbookStore::default(),

@@ -11,7 +11,7 @@ use super::evidence::{
     Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, closed_set, is_starting,
 };
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_policy::steps::runs_in_own_unit;
 
@@ -91,35 +91,42 @@ pub struct BudgetPolicy {
     pub refill: Duration,
     /// The maximum number of repairs in 24 hours of uptime. Uptime keeps adding up across reboots.
     pub per_day: u32,
+    /// Whether the budget refills only while the subject is healthy, and retries are charged to it.
+    pub is_hard_cap: bool,
+    /// Whether preventive runbooks count towards `per_day`.
+    pub counts_preventive_runs: bool,
 }
 
-/// The limits that the configuration leaves at their defaults. A limit that the operator wrote covers every repair.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DefaultLimits {
-    /// The subjects for which no `budget` key is written.
-    pub subjects_with_default_budget: BTreeSet<SubjectName>,
-    /// The subjects for which `budget.per_day` is not written.
-    pub subjects_with_default_per_day: BTreeSet<SubjectName>,
-    /// If `node_per_day` is not written, neither it nor the vendors' shares are enforced.
-    pub is_node_limit_default: bool,
+/// How patient repairs are with a subject. The policy digest does not cover this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RepairRules {
+    /// Whether the configuration says what exit status 0 means. Otherwise such an exit pages.
+    pub has_exit_zero_rule: bool,
+    pub reruns_failed_job: bool,
+    pub has_probe: bool,
+    /// Whether a service is restarted although it answers its probe, with an error.
+    pub restarts_on_error: bool,
+    /// How long a running service may leave its probe unanswered before an agent votes.
+    pub max_silence: Duration,
+    /// How long a running service may take to pass its probe, after a start or while it recovers.
+    pub slow_start: Duration,
+    /// How long after a start the probes of a service or of k3s are ignored.
+    pub grace: Duration,
 }
 
-/// Which of a subject's keys the operator wrote. A written key wins over a cautious default. The policy digest does not
-/// cover this.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WrittenKeys {
-    pub exit0: bool,
-    pub ladder: bool,
-    pub probe: bool,
-    /// The `failures` of the subject's probe.
-    pub failures: bool,
-    /// The `grace` of the subject's probe, or of k3s.
-    pub grace: Option<Duration>,
-}
-
-impl WrittenKeys {
-    /// For a policy that is built in code, where every value is deliberate.
-    pub const ALL: Self = Self { exit0: true, ladder: true, probe: true, failures: true, grace: Some(Duration::ZERO) };
+impl Default for RepairRules {
+    fn default() -> Self {
+        Self {
+            has_exit_zero_rule: false,
+            reruns_failed_job: false,
+            has_probe: false,
+            restarts_on_error: false,
+            // The restart then comes before the page.
+            max_silence: Duration::from_mins(3),
+            slow_start: Duration::from_mins(10),
+            grace: Duration::ZERO,
+        }
+    }
 }
 
 /// One subject, as configured.
@@ -137,7 +144,7 @@ pub struct SubjectPolicy {
     /// The repair steps, in order of escalation.
     pub ladder: Vec<RungPolicy>,
     pub budget: BudgetPolicy,
-    pub written_keys: WrittenKeys,
+    pub rules: RepairRules,
 }
 
 impl SubjectPolicy {
@@ -305,10 +312,12 @@ impl Timing {
     }
 }
 
+pub(crate) const MAX_PAGING_DELAY: Duration = Duration::from_mins(5);
+
 /// How long a subject may go without working before it is paged (rule L5 in docs/protocol.md): 5 minutes, or the
 /// interval between repeated pages if that is shorter.
 pub fn paging_delay(timing: &Timing) -> Duration {
-    timing.page_interval.min(Duration::from_mins(5))
+    timing.page_interval.min(MAX_PAGING_DELAY)
 }
 
 /// A node's repair policy: its subjects, limits and deadlines.
@@ -320,8 +329,8 @@ pub struct Policy {
     pub mode: Mode,
     /// Every subject, by name.
     pub subjects: BTreeMap<SubjectName, SubjectPolicy>,
-    /// The maximum number of repairs on the whole node per 24 h of uptime, summed over all boots.
-    pub node_per_day: u32,
+    /// The maximum number of repairs on the whole node per 24 h of uptime, summed over all boots. `None` is no limit.
+    pub node_per_day: Option<u32>,
     /// Whether drill mode (for rehearsing failures) is on, which can lift budgets and cool-downs. Every status output
     /// shows this.
     pub drill: bool,
@@ -330,18 +339,31 @@ pub struct Policy {
 
 impl Policy {
     /// Default budget of a persona's wrapper or agent.
-    pub const PERSONA_BUDGET: BudgetPolicy =
-        BudgetPolicy { capacity: 5, refill: Duration::from_secs(30 * 60), per_day: 12 };
+    pub const PERSONA_BUDGET: BudgetPolicy = BudgetPolicy {
+        capacity: 5,
+        refill: Duration::from_secs(30 * 60),
+        per_day: 12,
+        is_hard_cap: false,
+        counts_preventive_runs: false,
+    };
     /// Default budget of k3s.
-    pub const K3S_BUDGET: BudgetPolicy =
-        BudgetPolicy { capacity: 2, refill: Duration::from_secs(6 * 3600), per_day: 3 };
-    /// The value of `node_per_day` in the policy digest, if that key is not written.
-    pub const NODE_PER_DAY: u32 = 30;
+    pub const K3S_BUDGET: BudgetPolicy = BudgetPolicy {
+        capacity: 2,
+        refill: Duration::from_secs(6 * 3600),
+        per_day: 3,
+        is_hard_cap: true,
+        counts_preventive_runs: false,
+    };
     /// The repair budget under `zeta-bft up --drill`, which is practically unlimited.
-    pub const DRILL_BUDGET: BudgetPolicy =
-        BudgetPolicy { capacity: 1_000_000, refill: Duration::from_secs(60), per_day: 1_000_000 };
+    pub const DRILL_BUDGET: BudgetPolicy = BudgetPolicy {
+        capacity: 1_000_000,
+        refill: Duration::from_secs(60),
+        per_day: 1_000_000,
+        is_hard_cap: true,
+        counts_preventive_runs: false,
+    };
 
-    /// Default ladder of a persona's wrapper: restart, then reset-failed and restart, then page.
+    /// Default ladder of a persona that runs no known CLI: restart, then reset-failed and restart, then page.
     pub fn persona_ladder() -> Vec<RungPolicy> {
         [Action::Restart, Action::ResetFailed, Action::Page]
             .map(|action| RungPolicy { action, consent: Consent::Quorum })

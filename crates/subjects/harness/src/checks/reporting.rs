@@ -1,10 +1,9 @@
 //! Validates a persona's `brief` and `quiet_interval`.
 //!
 //! Both keys only make sense with the prompt that they were written for. A later file that sets `command` or `prompt`
-//! therefore overrides both, and one that sets `tick_interval` overrides `quiet_interval`. A drop-in thus has the same
-//! effect whichever release's `init` wrote node.toml.
+//! therefore overrides both, and one that changes `tick_interval` overrides `quiet_interval`.
 
-use super::INTERVALS;
+use super::{INTERVALS, TICK_INTERVAL};
 use crate::fragments::PersonaFragment;
 use crate::settings::ReportingSettings;
 use std::time::Duration;
@@ -17,7 +16,9 @@ pub fn validate_reporting(
 ) -> Result<(ReportingSettings, Vec<String>), ConfigError> {
     let command = keys.get(|p| &p.command).map(|at| ("command", at.location));
     let prompt = keys.get(|p| &p.prompt).map(|at| ("prompt", at.location));
-    let tick_interval = keys.get(|p| &p.tick_interval).map(|at| ("tick_interval", at.location));
+    let has_own_pace = duration_in_range(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)? != TICK_INTERVAL;
+    let tick_interval =
+        keys.get(|p| &p.tick_interval).filter(|_| has_own_pace).map(|at| ("tick_interval", at.location));
 
     let mut notes = Vec::new();
     // Tells whether `key` is in effect, and adds a note if a later file sets one of the `overriding` keys.
@@ -34,8 +35,7 @@ pub fn validate_reporting(
         _ => false,
     };
 
-    let interval =
-        duration_in_range(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
+    let interval = read_quiet_interval(keys)?;
     let mut is_quiet = match keys.get(|p| &p.quiet_interval) {
         Some(at) if !interval.is_zero() => {
             applies("quiet_interval", &at.location, &[&command, &prompt, &tick_interval])
@@ -48,4 +48,9 @@ pub fn validate_reporting(
     }
 
     Ok((ReportingSettings { brief, quiet_interval: is_quiet.then_some(interval) }, notes))
+}
+
+/// Zero turns the key off.
+pub(super) fn read_quiet_interval(keys: &MergedTable<&PersonaFragment>) -> Result<Duration, ConfigError> {
+    duration_in_range(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())
 }

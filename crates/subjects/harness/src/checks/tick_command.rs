@@ -3,11 +3,11 @@
 //! When `command` and `harness` are in different files, the later one replaces the other. When both are in the same
 //! file, `command` is run and `harness` only selects how its output is read.
 
-use super::validate_reporting;
+use super::reporting::{read_quiet_interval, validate_reporting};
 use crate::brief::REPORT_PROMPT;
 use crate::fragments::PersonaFragment;
 use crate::settings::{ReportingSettings, default_probe};
-use crate::{Harness, PresetOptions};
+use crate::{Harness, Permissions, PresetOptions};
 use zeta_bft_settings::merged::{ConfigError, Located, MergedTable};
 use zeta_bft_settings::toml_source::{SourceLocation, unknown_word_hint};
 
@@ -29,10 +29,6 @@ pub(super) fn resolve(
     name: &str,
     header: &SourceLocation,
 ) -> Result<TickCommand, ConfigError> {
-    // Lists each of these keys that is set, with its location in the configuration.
-    macro_rules! places {
-        ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.location))),*] };
-    }
     let mut overridden = Vec::new();
     // Tells whether `key` is set in an earlier file than the key `by`, and if so adds a message to `overridden`.
     let mut is_overridden = |key: &str, place: &SourceLocation, by: &str, later: &SourceLocation| {
@@ -56,9 +52,7 @@ pub(super) fn resolve(
     }
 
     if let Some(explicit) = explicit {
-        for (key, place) in
-            places!(model, prompt, brief, quiet_interval, permissions, program, extra_args).into_iter().flatten()
-        {
+        for (key, place) in changed_preset_keys(keys)? {
             if !is_overridden(key, &place, "command", &explicit.location) {
                 let message = format!("`{key}` cannot be combined with `command`, which is run exactly as written");
                 return place.refuse_with_remark(message, "remove this key, or replace `command` with `harness`");
@@ -105,6 +99,29 @@ pub(super) fn resolve(
         argv = build(&PresetOptions { extra_args: extra.value, ..invocation })?;
     }
     Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, override_notes: overridden })
+}
+
+/// The keys of a preset that differ from their defaults, each with its place in the configuration.
+fn changed_preset_keys(
+    keys: &MergedTable<&PersonaFragment>,
+) -> Result<Vec<(&'static str, SourceLocation)>, ConfigError> {
+    macro_rules! place {
+        ($field:ident, $is_changed:expr) => {
+            keys.get(|p| &p.$field).filter($is_changed).map(|at| (stringify!($field), at.location))
+        };
+    }
+
+    let is_quiet = !read_quiet_interval(keys)?.is_zero();
+    let places = [
+        place!(model, |_| true),
+        place!(prompt, |_| true),
+        place!(brief, |at| *at.value),
+        place!(quiet_interval, |_| is_quiet),
+        place!(permissions, |at| *at.value != Permissions::default()),
+        place!(program, |_| true),
+        place!(extra_args, |at| !at.value.is_empty()),
+    ];
+    Ok(places.into_iter().flatten().collect())
 }
 
 fn parse_harness(at: &Located<'_, String>) -> Result<Harness, ConfigError> {

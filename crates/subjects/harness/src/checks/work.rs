@@ -21,7 +21,6 @@ pub(super) fn validate_settings(
         },
         progress: validate_progress(keys)?,
         ends_with_prompt: keys.get(|p| &p.command).is_none_or(|at| *at.value != tick.argv),
-        has_written_permissions: keys.get(|p| &p.permissions).is_some(),
         reporting: tick.reporting,
     })
 }
@@ -47,6 +46,7 @@ pub fn validate_limits<'a, F>(
     let ticks = table.get(|limits| &limits.ticks_per_day);
     let tokens = table.get(|limits| &limits.tokens_per_day);
     let cost = table.get(|limits| &limits.cost_usd_per_day);
+    let price = table.get(|limits| &limits.usd_per_million_tokens);
 
     if let Some(at) = ticks.as_ref().filter(|at| *at.value == 0) {
         return at.refuse("`ticks_per_day` must be at least 1: remove the key for no limit");
@@ -57,11 +57,16 @@ pub fn validate_limits<'a, F>(
     if let Some(at) = cost.as_ref().filter(|at| !(at.value.is_finite() && *at.value > 0.0)) {
         return at.refuse("`cost_usd_per_day` must be above 0: remove the key for no limit");
     }
+    if let Some(at) = price.as_ref().filter(|at| !(at.value.is_finite() && *at.value > 0.0)) {
+        return at.refuse("`usd_per_million_tokens` must be above 0");
+    }
 
     Ok(DailyLimits {
         ticks: ticks.map(|at| *at.value),
         tokens: tokens.map(|at| *at.value),
         cost_usd: cost.map(|at| *at.value),
+        usd_per_million_tokens: price.map(|at| *at.value),
+        unmeasured: None,
     })
 }
 

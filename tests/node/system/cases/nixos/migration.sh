@@ -109,7 +109,7 @@ start_repairs() {
     local lines page
     json_of quorum '.mode == "observe"'
     lines=$(recommended_lines)
-    [[ $lines == $'zeta.bft.recommended = true;\nzeta.bft.subjects.k3s.pod_logs = true;' ]]
+    [[ $lines == 'zeta.bft.subjects.k3s.pod_logs = true;' ]]
     page=$({ zeta-bft doctor || true; } | grep --only-matching --max-count 1 '/[^ ]*/paging\.md')
     [[ -f $page ]]
 

@@ -103,12 +103,17 @@ guard() {
     bash -c "${command/guard/guard --name $1}" | grep -F 'the probe passes' >/dev/null
 }
 
+# scale_waits SUBJECT: gives its probe waits that fit the clock. At a clock of 300 s, they are the defaults.
+scale_waits() {
+    sed -i "/^\[subjects.$1.probe\]/a silence = '$((CLOCK * 3 / 5))s'\nslow_start = '$((2 * CLOCK))s'" /etc/zeta-bft/node.toml
+}
+
 # subject NAME [PROBE]: a mistake that `guard` would not make.
 subject() {
     printf '%s\n' "[subjects.$1]" 'kind = "unit"' "unit = \"$(unit_of "$1")\"" ${2:+"probe = $2"}
 }
 
-# Budgets, ladders and the probes' timings are the defaults. The node has no personas.
+# Budgets, ladders and the probes' other timings are the defaults. The node has no personas.
 # At first, postgres is guarded only through its umbrella unit.
 start_committee() {
     local name
@@ -124,6 +129,9 @@ start_committee() {
 
     for name in site proxy; do
         zeta-bft guard "$name" --http "http://127.0.0.1:${PORTS[$name]}/" >/dev/null
+    done
+    for name in "${GUARDED[@]}" site proxy; do
+        scale_waits "$name"
     done
     answers 'its own stop command looks like a crash' zeta-bft guard "$(unit_of postfix)" ||
         violation "\`guard\` does not warn of \`postfix stop\`"

@@ -29,6 +29,8 @@ only_an_umbrella_unit_is_guarded() {
 
     [[ $(systemctl show --property ExecPaths zeta-bft-agent@otto) != *'/usr '* ]] || violation "the agents may run /usr without an exec probe"
     guard postgres
+    scale_waits postgres
+    zeta-bft apply >/dev/null
     within 60 is_healthy postgres
 }
 

@@ -14,7 +14,7 @@ use super::super::equivocation::{AgentStatement, StatementWindow};
 use super::super::evidence::{
     Activity, EvidenceStrength, ExitZero, FaultClass, LastExit, Reason, TickEnd, UnitState, Verdict,
 };
-use super::super::policy::{Mode, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
+use super::super::policy::{Mode, SubjectKind, SubjectPolicy, Timing};
 use super::super::roster::fixture::{self, PERSONAS, cluster, key, node, persona, session_key, subject};
 use super::super::statement::{ActionKind, Head, Receipt, ReceiptKind, Session, SessionRequest, Vote, VoteChoice};
 use super::super::types::{

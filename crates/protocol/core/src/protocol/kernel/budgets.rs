@@ -1,10 +1,10 @@
 //! Checks, charges, refunds and refills the repair budgets (rule S6).
 //!
-//! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
-//!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
+//! * A *hard cap* refills only while the subject is healthy, and retries are charged to it. Any other budget refills
+//!   with uptime, and retries do not use it.
 //! * Once a subject without a hard cap has recovered, it gets back the steps that failed, and its cool-down starts
 //!   over. Its daily count stays.
-//! * The node has a daily limit only if the operator wrote one. Each vendor then gets a share. Its last fifth is a
+//! * If the node has a daily limit, each vendor gets a share of it. Its last fifth is a
 //!   *reserve*, from which a subject gets only one retry a day, so that one lasting fault leaves repairs for a new one.
 //! * A subject gets at most one retry a minute, none in the warden's first minute, and none after its 320th repair of
 //!   the day.
@@ -25,7 +25,7 @@ use super::{Kernel, ProposalDenial, RecoveredJournal, StepKind, SubjectRecord, T
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{EpisodeState, RunningAction};
 use crate::protocol::evidence::{Attestation, UnitState, Verdict};
-use crate::protocol::policy::{BudgetPolicy, Policy};
+use crate::protocol::policy::BudgetPolicy;
 use crate::protocol::record::{Record, RetriesToday};
 use crate::protocol::runbook::entry::PreventiveRuns;
 use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
@@ -127,10 +127,14 @@ pub(super) enum RunbookCredit {
     Earned,
 }
 
-/// The budget of the whole node. Only the daily limit applies.
-pub(super) fn node_budget(policy: &Policy) -> BudgetPolicy {
-    BudgetPolicy { capacity: u32::MAX, refill: DAY, per_day: policy.node_per_day }
-}
+/// The budget of the whole node, whose ledger only counts the day's repairs.
+pub(super) const NODE_BUDGET: BudgetPolicy = BudgetPolicy {
+    capacity: u32::MAX,
+    refill: DAY,
+    per_day: u32::MAX,
+    is_hard_cap: true,
+    counts_preventive_runs: true,
+};
 
 /// Restores the ledger of a subject, or of the node if `subject` is `None`. Without a journal entry, it starts full.
 pub(super) fn recover_ledger(
@@ -186,9 +190,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
         }
 
-        if cost.counts_for_node && self.has_node_limit() {
-            self.check_node_limit(self.policy.node_per_day)?;
-            self.check_vendor_share(subject)?;
+        if cost.counts_for_node
+            && let Some(per_day) = self.policy.node_per_day
+        {
+            self.check_node_limit(per_day)?;
+            self.check_vendor_share(subject, per_day)?;
         }
         Ok(())
     }
@@ -196,20 +202,21 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Checks the budgets for a retry. A subject that has used the node's reserve within a day may not use it again.
     pub(crate) fn check_retry_budgets(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
         self.check_budgets(subject, RepairCost::for_step(subject, subject.episode.rung, StepKind::Retry))?;
-        if self.has_node_limit() && self.now < subject.reserve_used_until {
-            self.check_node_limit(self.unreserved_repairs())?;
+        if self.now < subject.reserve_used_until
+            && let Some(unreserved) = self.unreserved_repairs()
+        {
+            self.check_node_limit(unreserved)?;
         }
         Ok(())
     }
 
-    /// Whether the operator has configured `node_per_day`.
     pub fn has_node_limit(&self) -> bool {
-        !self.default_limits.is_node_limit_default
+        self.policy.node_per_day.is_some()
     }
 
     /// The node's daily limit without its reserve, which is the last fifth.
-    fn unreserved_repairs(&self) -> u32 {
-        self.policy.node_per_day - self.policy.node_per_day / 5
+    fn unreserved_repairs(&self) -> Option<u32> {
+        self.policy.node_per_day.map(|per_day| per_day - per_day / 5)
     }
 
     fn check_node_limit(&self, per_day: u32) -> Result<(), BudgetSpent> {
@@ -221,10 +228,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Checks that the subjects of this subject's vendor have not used up their equal share of the node's daily limit.
-    fn check_vendor_share(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
+    fn check_vendor_share(&self, subject: &SubjectRecord<P>, node_per_day: u32) -> Result<(), BudgetSpent> {
         let Some(vendor) = &subject.policy.vendor else { return Ok(()) };
         let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
-        let share = (self.policy.node_per_day / vendors).max(1);
+        let share = (node_per_day / vendors).max(1);
 
         let same_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
         let spent = same_vendor.map(|other| other.ledger.spent_today(self.total_uptime())).sum();
@@ -286,7 +293,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// has run.
     pub(super) fn delay_next_retry(&mut self, name: &SubjectName) {
         let now = self.now;
-        let has_used_reserve = self.node_ledger.spent_today(self.total_uptime()) > self.unreserved_repairs();
+        let spent = self.node_ledger.spent_today(self.total_uptime());
+        let has_used_reserve = self.unreserved_repairs().is_some_and(|unreserved| spent > unreserved);
         let subject = self.subject_mut(name);
         subject.retry_from = now + MIN_RETRY_INTERVAL;
         if has_used_reserve {
@@ -301,8 +309,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return RepairCost::RUNBOOK;
         }
 
-        let has_configured_limit = !self.default_limits.subjects_with_default_per_day.contains(&runbook.subject);
-        let subject_day = if has_configured_limit { DailyLimit::Steps } else { DailyLimit::None };
+        let budget = &self.policy.subjects[&runbook.subject].budget;
+        let subject_day = if budget.counts_preventive_runs { DailyLimit::Steps } else { DailyLimit::None };
         RepairCost { subject_daily_limit: subject_day, counts_for_node: self.has_node_limit(), ..RepairCost::FREE }
     }
 
@@ -412,7 +420,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
         }
         if cost.counts_for_node {
-            self.node_ledger.give_back(&node_budget(&self.policy), charged_at);
+            self.node_ledger.give_back(&NODE_BUDGET, charged_at);
         }
 
         self.append_ledger(Some(name));

@@ -27,10 +27,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         proposer_state: P,
     ) -> SubjectRecord<P> {
         let policy = self.policy.subjects[name].clone();
-        let mut ledger = recover_ledger(recovered, Some(name), &policy.budget, self.uptime_at_start);
-        if self.default_limits.subjects_with_default_budget.contains(name) && policy.kind != SubjectKind::K3s {
-            ledger.lift_hard_cap();
-        }
+        let ledger = recover_ledger(recovered, Some(name), &policy.budget, self.uptime_at_start);
 
         let episode = EpisodeStatement {
             cluster: self.roster.cluster().clone(),

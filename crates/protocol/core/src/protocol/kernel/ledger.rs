@@ -103,7 +103,7 @@ impl RepairLedger {
             exhausted: false,
             refill_period_from: None,
             healthy_since: None,
-            is_hard_cap: true,
+            is_hard_cap: budget.is_hard_cap,
         }
     }
 
@@ -121,13 +121,8 @@ impl RepairLedger {
             exhausted: entry.exhausted,
             refill_period_from: None,
             healthy_since: None,
-            is_hard_cap: true,
+            is_hard_cap: budget.is_hard_cap,
         }
-    }
-
-    /// Makes the budget refill with all uptime, so that it is no longer a hard cap.
-    pub(super) fn lift_hard_cap(&mut self) {
-        self.is_hard_cap = false;
     }
 
     /// Whether the budget refills only while the subject is healthy, and retries are charged to it.
@@ -398,12 +393,12 @@ impl RepairLedger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::policy::Policy;
+    use crate::fixture::CAPPED_BUDGET;
 
     #[test]
     fn refunding_an_aborted_repair_never_adds_more_budget_than_it_used() {
         let timing = Timing::default();
-        let budget = BudgetPolicy { capacity: 2, refill: DAY, per_day: 9 };
+        let budget = BudgetPolicy { capacity: 2, refill: DAY, per_day: 9, ..CAPPED_BUDGET };
         let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         let full = ledger.clone();
         ledger.charge(&timing, Duration::ZERO);
@@ -426,7 +421,7 @@ mod tests {
     #[test]
     fn a_long_healthy_period_resets_the_ladder_even_without_a_cool_down() {
         let timing = Timing { cool_down: Duration::ZERO, cool_down_max: Duration::ZERO, ..Timing::default() };
-        let budget = BudgetPolicy { capacity: 1, refill: MIN, per_day: 9 };
+        let budget = BudgetPolicy { capacity: 1, refill: MIN, per_day: 9, ..CAPPED_BUDGET };
         let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         ledger.try_rung(Rung(0));
         ledger.active(&budget, &timing, MIN);
@@ -438,7 +433,7 @@ mod tests {
 
     #[test]
     fn only_uninterrupted_running_time_refills_a_spent_budget() {
-        let budget = Policy::PERSONA_BUDGET;
+        let budget = CAPPED_BUDGET;
         let timing = Timing::default();
         let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         for _ in 0..budget.capacity {
@@ -456,7 +451,7 @@ mod tests {
 
     #[test]
     fn the_daily_limit_resets_after_24_hours_of_uptime() {
-        let budget = BudgetPolicy { capacity: 100, refill: MIN, per_day: 2 };
+        let budget = BudgetPolicy { capacity: 100, refill: MIN, per_day: 2, ..CAPPED_BUDGET };
         let timing = Timing::default();
         let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         ledger.charge(&timing, MIN);
@@ -467,7 +462,7 @@ mod tests {
 
     #[test]
     fn cool_downs_double_up_to_their_limit_and_are_restored_from_the_journal() {
-        let budget = Policy::PERSONA_BUDGET;
+        let budget = CAPPED_BUDGET;
         let timing = Timing::default();
         let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         let mut seen = Vec::new();
@@ -482,8 +477,8 @@ mod tests {
 
     #[test]
     fn a_budget_restored_from_the_journal_is_capped_at_the_configured_capacity() {
-        let before = Policy::PERSONA_BUDGET;
-        let now = BudgetPolicy { capacity: 2, ..Policy::PERSONA_BUDGET };
+        let before = CAPPED_BUDGET;
+        let now = BudgetPolicy { capacity: 2, ..CAPPED_BUDGET };
         let entry = RepairLedger::full(&before, Duration::ZERO).entry(None, MIN);
         assert_eq!((entry.tokens, RepairLedger::from_entry(&entry, &now).tokens), (5, 2));
     }

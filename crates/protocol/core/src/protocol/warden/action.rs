@@ -102,7 +102,7 @@ impl<C: StatementCodec> Warden<C> {
         let timing = &self.policy.timing;
         // A probe's failures do not count during its grace, so nothing can be judged before that ends.
         let is_probed = class == FaultClass::Broken && policy.kind == SubjectKind::Unit;
-        let grace = if is_probed { policy.written_keys.grace.unwrap_or_default() } else { Duration::ZERO };
+        let grace = if is_probed { policy.rules.grace } else { Duration::ZERO };
         let settle = timing.settle(class, &policy.kind) + grace;
 
         // The repair of a BROKEN persona is confirmed by its next finished tick, which may take up to `tick_limit`.

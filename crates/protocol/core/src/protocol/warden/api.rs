@@ -6,7 +6,7 @@ use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::{UnitContext, UnitState};
 use crate::protocol::kernel::{ActionError, PeerFacts, RecoveredJournal, ReplyTo};
-use crate::protocol::policy::{DefaultLimits, Policy};
+use crate::protocol::policy::Policy;
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::Runbook;
@@ -35,7 +35,6 @@ pub struct WardenConfig<C: StatementCodec> {
 /// The settings that are not part of the [`Policy`].
 #[derive(Clone, Debug, Default)]
 pub struct WardenOptions {
-    pub default_limits: DefaultLimits,
     pub runbooks: Vec<Runbook>,
     /// Makes untrusted text safe to include in a receipt or a fact. Without it, such text is only escaped.
     pub quote_untrusted: Option<fn(&str) -> String>,

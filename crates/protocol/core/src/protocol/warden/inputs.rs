@@ -29,9 +29,8 @@ impl<C: StatementCodec> Warden<C> {
             ..ProposerState::default()
         };
 
-        let WardenOptions { default_limits, runbooks, .. } = options;
-        let config =
-            KernelConfig { key, roster, policy: policy.clone(), default_limits, runbooks, boot, codec, entropy };
+        let WardenOptions { runbooks, .. } = options;
+        let config = KernelConfig { key, roster, policy: policy.clone(), runbooks, boot, codec, entropy };
         let StartedKernel { kernel, trusted, interrupted_command: interrupted } =
             Kernel::start(config, &recovered, &proposer, now, wall_ms);
 

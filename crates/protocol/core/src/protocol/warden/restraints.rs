@@ -9,7 +9,7 @@ use crate::protocol::evidence::{
     Attestation, DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_operator_intent,
 };
 use crate::protocol::meaning::RestartCaution;
-use crate::protocol::policy::{SubjectKind, paging_delay};
+use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub enum Restraint {
     PreventsRestart,
     /// The unit said that it was stopping before it failed, so someone may have asked it to.
     AnnouncedStop,
-    /// The unit is a timer's job, and the operator wrote no ladder for it.
+    /// The unit is a timer's job, and `rerun_failed_job` is off.
     TimerJob,
     /// This invocation has not passed its probe yet, and may just be slow.
     SlowStart { until: Timestamp },
@@ -76,10 +76,9 @@ impl Subject {
         self.unit.is_none() && self.proposer.circumstances.stopped_run == Some(self.episode.incarnation)
     }
 
-    /// Whether this is a plain unit whose start has ended only once its probe passes. That is not so if the operator
-    /// has configured a `grace`, which says how long a start takes.
+    /// Whether this is a plain unit whose start has ended only once its probe passes.
     fn may_start_slowly(&self) -> bool {
-        self.policy.kind == SubjectKind::Unit && self.policy.written_keys.grace.is_none()
+        self.policy.kind == SubjectKind::Unit && !self.policy.rules.slow_start.is_zero()
     }
 }
 
@@ -110,8 +109,8 @@ impl<C: StatementCodec> Warden<C> {
             Some(DownCause::PreventsRestart) => Some(Restraint::PreventsRestart),
             Some(DownCause::AnnouncedStop) => Some(Restraint::AnnouncedStop),
             _ => {
-                let is_job_without_ladder = context.is_job && !subject.policy.written_keys.ladder;
-                if is_job_without_ladder { Some(Restraint::TimerJob) } else { self.probe_restraint(subject) }
+                let must_not_rerun = context.is_job && !subject.policy.rules.reruns_failed_job;
+                if must_not_rerun { Some(Restraint::TimerJob) } else { self.probe_restraint(subject) }
             }
         }
     }
@@ -165,11 +164,11 @@ impl<C: StatementCodec> Warden<C> {
             .find(|restart| self.kernel.quorum_reports(subject, |verdict| allows(verdict, *restart)))
     }
 
-    /// How long the subject's start may take: the configured `grace`, or else twice the paging delay, doubled again for
-    /// each run in a row that was restarted before it passed its probe.
+    /// How long the subject's start may take: `slow_start`, doubled for each run
+    /// in a row that was restarted before it passed its probe.
     fn allowed_start_time(&self, subject: &Subject) -> Duration {
         let doublings = subject.proposer.circumstances.slow_restarts;
-        subject.policy.written_keys.grace.unwrap_or(paging_delay(&self.policy.timing) * (2 << doublings))
+        subject.policy.rules.slow_start * (1 << doublings)
     }
 
     /// When a running service whose probe fails may be restarted, although nothing shows that it is dead.

@@ -3,7 +3,7 @@
 //! * A retry takes the same path as a ladder step: fresh votes, challenge, freezes, slots and the final check. It does
 //!   not move the ladder, and the subject returns to Held unless it recovers.
 //! * A crashed unit is retried at [`SHORT_INTERVALS`]. A retry of a running process may cut its recovery short, and
-//!   retries spend a hard cap and a written `node_per_day`, so those cases get [`LONG_INTERVALS`].
+//!   retries spend a hard cap and `node_per_day`, so those cases get [`LONG_INTERVALS`].
 //! * The intervals start over after [`START_OVER_AFTER`] of health, a release or a restart of the warden. The kernel
 //!   bounds the total.
 //! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).

@@ -29,7 +29,7 @@ use crate::protocol::evidence::{
 };
 use crate::protocol::kernel::ledger::RepairLedger;
 use crate::protocol::policy::{
-    Action, BudgetPolicy, Consent, DefaultLimits, Mode, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys,
+    Action, BudgetPolicy, Consent, Mode, RepairRules, RungPolicy, SubjectKind, SubjectPolicy, Timing,
 };
 use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, Record, RetriesToday, chain_hash};
 use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};

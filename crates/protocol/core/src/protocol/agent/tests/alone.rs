@@ -16,8 +16,8 @@ pub(super) fn policy() -> Arc<Policy> {
             uid: None,
             exit_zero: ExitZero::Fault,
             ladder: Policy::persona_ladder(),
-            budget: Policy::PERSONA_BUDGET,
-            written_keys: WrittenKeys::ALL,
+            budget: crate::fixture::CAPPED_BUDGET,
+            rules: crate::fixture::EAGER_RULES,
         };
         subjects.insert(SubjectName::wrapper(&persona(name)), of(SubjectKind::Wrapper(persona(name))));
         subjects.insert(SubjectName::agent(&persona(name)), of(SubjectKind::Agent(persona(name))));
@@ -26,7 +26,7 @@ pub(super) fn policy() -> Arc<Policy> {
         digest: POLICY,
         mode: Mode::Act,
         subjects,
-        node_per_day: 30,
+        node_per_day: Some(30),
         drill: false,
         timing: Timing::default(),
     })

@@ -16,7 +16,7 @@ fn with_k3s() -> Alone {
         exit_zero: ExitZero::Operator,
         ladder: Policy::persona_ladder(),
         budget: Policy::K3S_BUDGET,
-        written_keys: WrittenKeys::ALL,
+        rules: crate::fixture::EAGER_RULES,
     };
     policy.subjects.insert(subject("k3s"), k3s);
     let mut alone = Alone::with(Arc::new(policy));

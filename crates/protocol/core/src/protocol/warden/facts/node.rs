@@ -7,6 +7,7 @@ use crate::protocol::evidence::{Attestation, PartOfUnit};
 use crate::protocol::forecast::RestartForecast;
 use crate::protocol::kernel::RepairCost;
 use crate::protocol::kernel::ledger::BudgetSpent;
+use crate::protocol::policy::MAX_PAGING_DELAY;
 use crate::protocol::policy::{Consent, SubjectKind};
 use crate::protocol::types::{PersonaId, SubjectName};
 use std::collections::BTreeMap;
@@ -95,9 +96,13 @@ impl<C: StatementCodec> Warden<C> {
         is_restarting.then_some(restarts)
     }
 
-    /// The `grace` that the operator configured, while the unit may still be within it.
+    /// A `grace` that is long enough to delay a page, while the unit may still be within it.
     fn active_start_grace(&self, subject: &Subject) -> Option<Duration> {
-        let grace = subject.policy.written_keys.grace?;
+        let grace = subject.policy.rules.grace;
+        if grace <= MAX_PAGING_DELAY {
+            return None;
+        }
+
         // A unit's state is unknown for a moment whenever systemd reloads.
         let Some(unit) = subject.unit else { return Some(grace) };
 
@@ -168,7 +173,7 @@ impl<C: StatementCodec> Warden<C> {
     pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[PartOfUnit])> {
         let unprobed = self
             .subjects()
-            .filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.written_keys.probe);
+            .filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.rules.has_probe);
         unprobed.filter_map(|subject| {
             let context = subject.unit_context();
             context.has_no_process.then_some((&subject.name, &context.parts[..]))

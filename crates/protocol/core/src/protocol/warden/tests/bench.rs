@@ -74,8 +74,8 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
             uid: None,
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
-            budget: Policy::PERSONA_BUDGET,
-            written_keys: WrittenKeys::ALL,
+            budget: crate::fixture::CAPPED_BUDGET,
+            rules: crate::fixture::EAGER_RULES,
         };
         let agent = SubjectPolicy { kind: SubjectKind::Agent(persona(name)), ..wrapper.clone() };
         subjects.insert(subject(name), wrapper);
@@ -86,7 +86,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
         digest: Digest::sha256(b"policy"),
         mode: Mode::Act,
         subjects,
-        node_per_day: Policy::NODE_PER_DAY,
+        node_per_day: Some(30),
         drill: false,
         timing: Timing::default(),
     };
@@ -116,26 +116,21 @@ impl Bench {
         Self::start_warden(policy, recovered, fixture::roster(), Default::default(), begin).with_sessions(&[])
     }
 
-    /// No budget or limit counts as written.
+    /// The budgets work as the default ones do.
     pub(super) fn with_default_budgets(policy: Policy) -> Self {
         Self::with_limits(policy, RecoveredJournal::default(), |_| {})
     }
 
+    /// Lifts the policy's caps, and then applies `change`.
     pub(super) fn with_limits(
-        policy: Policy,
+        mut policy: Policy,
         recovered: RecoveredJournal,
-        write: impl FnOnce(&mut DefaultLimits),
+        change: impl FnOnce(&mut Policy),
     ) -> Self {
-        let all = || policy.subjects.keys().cloned().collect();
-        let mut limits = DefaultLimits {
-            subjects_with_default_budget: all(),
-            subjects_with_default_per_day: all(),
-            is_node_limit_default: true,
-        };
-        write(&mut limits);
-
-        let options = WardenOptions { default_limits: limits, ..WardenOptions::default() };
-        Self::start_warden(policy, recovered, fixture::roster(), options, Self::start).with_sessions(&[])
+        crate::fixture::lift_caps(&mut policy);
+        change(&mut policy);
+        Self::start_warden(policy, recovered, fixture::roster(), WardenOptions::default(), Self::start)
+            .with_sessions(&[])
     }
 
     /// No agent has a session yet.

@@ -10,7 +10,8 @@ fn earning() -> Bench {
     Bench::with(|policy| {
         policy.timing.cool_down = Duration::ZERO;
         for subject in policy.subjects.values_mut() {
-            subject.budget = BudgetPolicy { capacity: 2, refill: 60 * S, per_day: 100 };
+            subject.budget =
+                BudgetPolicy { capacity: 2, refill: 60 * S, per_day: 100, ..crate::fixture::CAPPED_BUDGET };
         }
     })
 }
@@ -137,7 +138,7 @@ fn the_daily_limit_resets_after_24_hours_of_uptime_over_several_boots() {
 
 #[test]
 fn a_daily_limit_below_the_vendor_count_still_allows_repairs() {
-    let mut bench = Bench::with(|policy| policy.node_per_day = 2);
+    let mut bench = Bench::with(|policy| policy.node_per_day = Some(2));
     for name in ["otto", "vera", "lior"] {
         bench.crash_and_certify(name);
         bench.pass(6 * S);
@@ -149,7 +150,7 @@ fn a_daily_limit_below_the_vendor_count_still_allows_repairs() {
 fn a_vendor_cannot_exceed_its_share_of_the_daily_limit() {
     let mut bench = Bench::with(|policy| {
         policy.timing.cool_down = Duration::ZERO;
-        policy.node_per_day = 6;
+        policy.node_per_day = Some(6);
     });
     for name in ["otto", "otto/agent", "otto", "vera"] {
         bench.crash_and_certify(name);

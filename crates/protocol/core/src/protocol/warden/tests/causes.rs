@@ -147,7 +147,7 @@ fn pages_about_repair_steps_resolve_after_recovery() {
         bench.order(OperatorOrder::Release { subject: Some(subject("otto")) });
     };
     resolves(Bench::new(), "ladder_spent", OTTO, crash_otto, release);
-    let budget = BudgetPolicy { capacity: 1, refill: 60 * S, per_day: 100 };
+    let budget = BudgetPolicy { capacity: 1, refill: 60 * S, per_day: 100, ..crate::fixture::CAPPED_BUDGET };
     resolves(with_otto(|otto| otto.budget = budget), "budget_spent", OTTO, crash_otto, start_otto);
     resolves(with_otto(|otto| otto.ladder[0].action = Action::Page), "ladder_page", OTTO, crash_otto, start_otto);
     let asking = with_otto(|otto| otto.ladder[0].consent = Consent::QuorumAndOperator);

@@ -38,7 +38,7 @@ pub(super) fn k3s_policy(mode: Mode, ladder: Vec<RungPolicy>) -> Policy {
             exit_zero: ExitZero::Operator,
             ladder,
             budget: Policy::K3S_BUDGET,
-            written_keys: WrittenKeys::ALL,
+            rules: crate::fixture::EAGER_RULES,
         };
         policy.subjects.insert(subject("k3s"), k3s);
     })

@@ -104,9 +104,8 @@ fn a_reload_of_systemd_during_a_recovery_sends_no_page_although_a_repeat_is_due(
 
 #[test]
 fn under_a_written_node_limit_a_lasting_fault_leaves_repairs_for_others_and_is_retried_the_next_day() {
-    let mut bench = Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |limits| {
-        limits.is_node_limit_default = false
-    });
+    let mut bench =
+        Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |limits| limits.node_per_day = Some(30));
     bench.on_act = crashes_again;
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);

@@ -369,7 +369,7 @@ fn releasing_the_whole_node_keeps_holds_on_single_subjects() {
 #[test]
 fn releasing_the_whole_node_also_resets_the_daily_repair_count_of_held_subjects() {
     // The three vendors share the node's daily limit equally, so a limit of three allows each one repair.
-    let mut bench = Bench::with(|policy| policy.node_per_day = 3);
+    let mut bench = Bench::with(|policy| policy.node_per_day = Some(3));
     bench.crash_and_certify("lior");
     bench.order(OperatorOrder::Hold { subject: Some(subject("lior")), until: None });
     bench.order(OperatorOrder::Release { subject: None });
@@ -393,7 +393,7 @@ fn a_command_is_confirmed_only_when_all_its_records_are_on_disk() {
 
 #[test]
 fn only_releasing_all_subjects_resets_the_nodes_daily_limit() {
-    let mut bench = Bench::with(|policy| policy.node_per_day = 1);
+    let mut bench = Bench::with(|policy| policy.node_per_day = Some(1));
     bench.crash_and_certify("otto");
     bench.crash_and_certify("lior");
     assert_eq!((bench.acts.len(), bench.state("lior")), (1, StateName::Held));

@@ -7,13 +7,13 @@ use crate::protocol::statement::ActionKind;
 
 const MIN: Duration = Duration::from_secs(60);
 
-/// Adds the units `web` and `db`, with the default ladder and no written key.
-fn with_units(change: impl FnOnce(&mut WrittenKeys)) -> Bench {
+/// Adds the units `web` and `db`, with the default ladder and rules.
+fn with_units(change: impl FnOnce(&mut RepairRules)) -> Bench {
     Bench::with_default_budgets(policy(|policy| {
         let persona = policy.subjects[&subject("otto")].clone();
         let mut unit =
-            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, written_keys: WrittenKeys::default(), ..persona };
-        change(&mut unit.written_keys);
+            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, rules: RepairRules::default(), ..persona };
+        change(&mut unit.rules);
         policy.subjects.extend([(subject("web"), unit.clone()), (subject("db"), unit)]);
     }))
 }
@@ -156,8 +156,8 @@ fn a_crashed_unit_that_was_stopped_is_repaired_once_the_start_limit_refuses_its_
 }
 
 #[test]
-fn a_failed_job_is_run_again_by_a_written_ladder() {
-    let mut bench = with_units(|written| written.ladder = true);
+fn a_failed_job_is_run_again_if_its_rules_say_so() {
+    let mut bench = with_units(|rules| rules.reruns_failed_job = true);
     set_context(&mut bench, UnitContext { is_job: true, ..UnitContext::default() });
     bench.kill("web");
     report(&mut bench, FaultClass::Crash, 5 * S);
@@ -198,15 +198,15 @@ fn a_run_that_has_not_passed_its_probe_is_paged_after_five_minutes_and_restarted
 }
 
 #[test]
-fn a_run_that_has_passed_its_probe_or_its_written_grace_is_restarted_at_once_even_without_a_main_process() {
-    for grace in [None, Some(S)] {
-        let mut bench = with_units(|written| written.grace = grace);
-        if grace.is_some() {
+fn a_run_that_has_passed_its_probe_or_gets_no_slow_start_is_restarted_at_once_even_without_a_main_process() {
+    for slow_start in [10 * MIN, Duration::ZERO] {
+        let mut bench = with_units(|rules| rules.slow_start = slow_start);
+        if slow_start.is_zero() {
             bench.start("web");
         }
         bench.set("web", |unit| unit.main_pid = None);
         report(&mut bench, FaultClass::Broken, 10 * S);
-        assert_eq!(bench.acts.len(), 1, "{grace:?}");
+        assert_eq!(bench.acts.len(), 1, "{slow_start:?}");
     }
 }
 
@@ -230,13 +230,13 @@ fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarte
 
 #[test]
 fn a_command_that_fails_at_once_gets_as_long_as_a_slow_start() {
-    for (grace, minutes) in [(None, 10), (Some(2 * MIN), 2)] {
-        let mut bench = with_units(|written| written.grace = grace);
+    for minutes in [10, 2] {
+        let mut bench = with_units(|rules| rules.slow_start = Duration::from_mins(minutes));
         bench.set("web", |unit| unit.active_since = Some(Timestamp::ZERO));
 
         let began = bench.now;
         fail_probe(&mut bench, [Reason::CannotSee; 3], 15 * MIN);
-        assert_eq!((bench.acts.len(), bench.now.saturating_since(began).as_secs() / 60), (1, minutes), "{grace:?}");
+        assert_eq!((bench.acts.len(), bench.now.saturating_since(began).as_secs() / 60), (1, minutes));
         assert_eq!(bench.pages, if minutes == 10 { &["still_down"][..] } else { &[] });
     }
 }
@@ -301,8 +301,8 @@ fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
 }
 
 #[test]
-fn a_longer_written_grace_delays_the_page_about_a_start() {
-    let mut bench = with_units(|written| written.grace = Some(8 * MIN));
+fn a_long_grace_delays_the_page_about_a_start() {
+    let mut bench = with_units(|rules| rules.grace = 8 * MIN);
     bench.start("web");
     abstain(&mut bench, Reason::Grace, 400 * S);
     bench.make_unreadable("web");

@@ -33,7 +33,7 @@ fn works(bench: &mut Bench, time: Duration) {
 fn retries_that_spend_a_written_limit_keep_the_long_intervals() {
     let hard_cap = with_hard_cap(|tunnel| tunnel.budget.capacity = 12);
     let node_limit =
-        Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |it| it.is_node_limit_default = false);
+        Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |it| it.node_per_day = Some(30));
 
     for mut bench in [hard_cap, node_limit] {
         bench.on_act = crashes_again;
@@ -45,7 +45,7 @@ fn retries_that_spend_a_written_limit_keep_the_long_intervals() {
 
 #[test]
 fn a_running_service_keeps_the_long_intervals() {
-    let mut bench = with_defaults(|tunnel| tunnel.written_keys = WrittenKeys::ALL);
+    let mut bench = with_defaults(|tunnel| tunnel.rules = crate::fixture::EAGER_RULES);
     bench.on_act = starts;
     for _ in 0..45 * 30 {
         bench.tick(2 * S);
@@ -127,15 +127,12 @@ fn a_restarted_warden_takes_the_days_retries_from_the_ledger_without_any_receipt
     stays_crashed(&mut bench, "tunnel", 2 * HOUR, 5 * MIN);
 
     let tunnel = subject("tunnel");
-    let default_limits =
-        DefaultLimits { subjects_with_default_budget: [tunnel.clone()].into(), ..DefaultLimits::default() };
-    let options = WardenOptions { default_limits, ..Default::default() };
     let recovered = RecoveredJournal {
         ledgers: bench.ledgers(),
         retries_today: bench.stored_retries.clone(),
         ..RecoveredJournal::default()
     };
-    let warden = Bench::start_warden(with_tunnel(|_| {}), recovered, fixture::roster(), options, Bench::start).warden;
+    let warden = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {}).warden;
 
     let ledger = &warden.subject(&tunnel).ledger;
     let now = warden.kernel.total_uptime();

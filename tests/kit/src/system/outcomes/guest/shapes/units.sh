@@ -26,12 +26,12 @@ guard() {
     printf '%s\n' "$@" >>$CONFIG
 }
 
-# probe NAME [LINE...]: gives a probe to the subject that was guarded last.
+# probe NAME [SECONDS]: gives a probe to the subject that was guarded last. SECONDS is the time that its start may take.
 probe() {
     port=$((8000 + $(wc -l <$CONFIG)))
     echo $port >"/srv/$1/port"
-    shift
-    printf '%s\n' "probe.http = 'http://127.0.0.1:$port/'" "probe.interval = '2s'" "$@" >>$CONFIG
+    printf '%s\n' "probe.http = 'http://127.0.0.1:$port/'" "probe.interval = '2s'" "probe.grace = '${2:-60}s'" \
+        "probe.silence = '$((CLOCK * 3 / 5))s'" "probe.slow_start = '${2:-$((2 * CLOCK))}s'" >>$CONFIG
 }
 
 # service NAME [LINE...]: an enabled, guarded daemon. The lines continue its [Service] section.
@@ -90,7 +90,7 @@ install_dependencies() {
 
     service backup-db Type=notify
     dependent backup-web Wants backup-db
-    probe backup-web "probe.grace = '5s'"
+    probe backup-web 5
     service stopped-db Type=notify
     dependent wanting-web Wants stopped-db
 }
@@ -102,12 +102,12 @@ install_types() {
 
     enabled oneshot-daemon.service '[Service]' Type=oneshot RemainAfterExit=yes "ExecStart=$DAEMON oneshot-daemon fork"
     guard oneshot-daemon
-    probe oneshot-daemon "probe.grace = '5s'"
+    probe oneshot-daemon 5
 
     install /opt/outcomes/shapes/sysv.sh /etc/init.d/sysv-script
     update-rc.d sysv-script defaults
     guard sysv-script
-    probe sysv-script "probe.grace = '5s'"
+    probe sysv-script 5
 
     timer_job timer-job 1s
     timer_job idle-job 1d
@@ -146,9 +146,9 @@ install_starts() {
         probe $shape
     done
     service long-grace
-    probe long-grace "probe.grace = '$((10 * CLOCK))s'"
+    probe long-grace $((11 * CLOCK))
     service short-grace
-    probe short-grace "probe.grace = '5s'"
+    probe short-grace 5
 }
 
 # These can never be healthy, so they come with the faults.
