@@ -25,11 +25,13 @@ use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError, WrapperExit
 pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 
 /// Collects the lines about one subject for the brief on the node that a persona's tick receives.
-pub(super) const BRIEF_EVIDENCE: EvidenceCollector = |paths, view, subject, limit| {
+pub(super) const BRIEF_EVIDENCE: EvidenceCollector = |paths, view, subject, has_own_text, limit| {
     Box::pin(async move {
-        let problems = client::with_timeout(limit, client::fetch_overview(&paths)).await.unwrap_or_default().problems;
+        let overview = client::with_timeout(limit, client::fetch_overview(&paths)).await.unwrap_or_default();
+        let problems = overview.with_own_text_of(|name| has_own_text && name == subject.name).problems;
         let listed = ListedSubject { view: &view, problems: &problems, subject: &subject };
-        let response = SubjectReport::collect(ReportAudience::Brief, &paths, listed, limit).await.response;
+        let response =
+            SubjectReport::collect(ReportAudience::Brief { has_own_text }, &paths, listed, limit).await.response;
         response.lines(zeta_bft_host::clock::unix_ms()).map(|(label, text)| format!("{label}: {text}")).collect()
     })
 };
@@ -56,8 +58,18 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (settings, mode_at_start) = load_wrapper_settings(paths, &args.persona)?;
     loaded::publish_wrapper_stamp(paths, &args.persona, &settings);
-    let WrapperSettings { mut persona, users, agent_uid, mut posts, ping, broken_ticks, has_custom_repair, rollback } =
-        settings;
+    let WrapperSettings {
+        mut persona,
+        users,
+        daemon_uids,
+        unit,
+        agent_uid,
+        mut posts,
+        ping,
+        broken_ticks,
+        has_custom_repair,
+        rollback,
+    } = settings;
     let (relay, written) = OutputRelay::start()?;
     log_through_relay(relay.clone());
 
@@ -96,6 +108,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         paths: paths.clone(),
         settings: persona,
         committee_uids: users.into_iter().map(|uid| uid.unwrap_or(own_uid)).collect(),
+        daemon_uids,
+        unit,
         agent_uid,
         posts: posts.map(std::sync::Arc::new),
         ping_interval: ping,

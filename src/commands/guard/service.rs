@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guardable::{self, GuardableUnit};
 
@@ -96,6 +97,15 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         probe: args.requested_probe()?,
         restarts_on_error: args.restart_on_error,
     };
+    if subject.probe.as_ref().is_some_and(NewProbe::has_secret) {
+        let page = manual::page_path("repairs-reference.md");
+        return Err(Failure::new(
+            "the probe seems to hold a secret, and every user can read node.toml. Nothing was changed",
+        )
+        .hint(format!(
+            "put it in a file that only root and the agents can read; see \"A probe with a password\" in {page}"
+        )));
+    }
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
     let exit_zero = settings.policy.subject(&name).map(|subject| subject.exit_zero);
     let is_declared_daemon = exit_zero == Some(ExitZero::Fault) && !is_oneshot;
@@ -113,10 +123,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     } else if args.tcp.is_some() && args.expect.is_none() {
         say!("A hung service still accepts connections. To notice a hang, run this again with --send and --expect.");
     }
-    if hides_its_exit {
+    if hides_its_exit && !is_declared_daemon {
         say!(
-            "systemd knows no main process of it, so its own stop command looks like a crash and may be undone. Stop it \
-             with `systemctl stop {unit}`, or hold it first."
+            "systemd knows no main process of it, so a crash looks like its own stop command. After either you are paged, \
+             and it is not restarted. To have it restarted, set `exit0 = \"fault\"` in its table."
         );
     }
     let is_new = !settings.policy.subjects.contains_key(&name);

@@ -69,7 +69,9 @@ impl Config {
 
     /// Adds a page command that appends each page to `file`.
     pub fn paging(self, file: &str) -> Self {
-        self.with(&format!("[page]\ncommand = [\"/bin/sh\", \"-c\", 'echo \"$*\" >> {file}', \"page\"]\n"))
+        self.with(&format!(
+            "[page]\ncommand = [\"/bin/sh\", \"-c\", 'echo \"$ZETA_BFT_PAGE_TEXT\" >> {file}', \"page\"]\n"
+        ))
     }
 
     pub fn observing(mut self) -> Self {

@@ -84,7 +84,10 @@ impl Node {
             text += &format!("[personas.{persona}]\nvendor = \"{vendor}\"\ncommand = [\"/bin/date\"]\n");
         }
         text += "[metrics]\nwarden = \"127.0.0.1:0\"\nagents = \"127.0.0.1:0\"\nwrappers = \"127.0.0.1:0\"\n";
-        text += &format!("[page]\ncommand = [\"/bin/sh\", \"-c\", 'echo \"$*\" >> {}', \"page\"]\n", pages.display());
+        text += &format!(
+            "[page]\ncommand = [\"/bin/sh\", \"-c\", 'echo \"$ZETA_BFT_PAGE_TEXT\" >> {}', \"page\"]\n",
+            pages.display()
+        );
         fs::create_dir_all(paths.config()).unwrap();
         fs::write(paths.node_toml(), text + tables).unwrap();
         Self { process: None, name: name.to_owned(), paths, program: crate::program().into(), directory }

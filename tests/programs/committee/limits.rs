@@ -23,7 +23,7 @@ fn with_more_personas(more: usize) -> Config {
 #[test]
 fn sixteen_personas_become_healthy_and_a_view_of_64_held_subjects_reaches_its_readers() {
     let directory = TestDir::new();
-    publish(directory.path(), "claude", "1.0.0", &format!(r#"printf %s "$*" >new; mv new prompt; {GOOD}"#));
+    publish(directory.path(), "claude", "1.0.0", &format!(r#"printf %s "$prompt" >new; mv new prompt; {GOOD}"#));
     let dir = directory.path().display();
     let otto = format!(
         "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '3s'\nbrief = true\n"

@@ -33,11 +33,11 @@ fn a_quiet_persona_reports_a_new_fault_with_or_without_posts() {
         for text in ["Report on this node", "## Node test", r"see \u0040notes.txt"] {
             assert!(prompts.contains(text), "{text}: {prompts}");
         }
+        assert!(!fs::read_to_string(node.file("arguments")).unwrap().contains("Brief"), "every user can read those");
         await_quiet(&node);
     }
 }
 
-/// They share one argument, for which Linux allows 128 KiB.
 #[test]
 fn the_longest_prompt_and_rules_reach_the_cli_whole_together_with_a_brief() {
     let prompt = "🔥é\"x".repeat(100_000 / 8);

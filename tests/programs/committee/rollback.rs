@@ -29,7 +29,9 @@ if [ "$1" = --version ]; then echo "$version (Claude Code)"; exit; fi
 if [ "$1" = auth ]; then echo >>login-checks; echo '{"loggedIn":0}'; test ! -e logged-out; exit; fi
 if [ "$*" = '--print --no-session-persistence' ]; then cat ignored >&2; exit 1; fi
 echo "$version" >>ticks
-echo "$*" >>prompts
+prompt="$* $(cat)"
+echo "$*" >>arguments
+printf '%s\n' "$prompt" >>prompts
 if grep -qs damaged cli.json; then echo "Error: cannot load $PWD/cli.json" >&2; exit 1; fi
 if [ -L latest ] && [ -z "$DISABLE_AUTOUPDATER" ]; then ln -sf "$(readlink latest)" claude; fi
 if [ -e once ]; then rm once; refuse '400 invalid_request_error'; fi

@@ -85,7 +85,8 @@ pub const EVERYTHING: &str = r#"{
         exit0 = "fault";
         probe = { http = "http://127.0.0.1:8080/healthz"; failures = 2; };
         ladder = [ { action = "move-aside"; path = "/var/lib/rancher/k3s/agent/x"; } { action = "page"; } ];
-        budget.capacity = 2;
+        budget = { capacity = 2; hard_cap = false; };
+        rerun_failed_job = true;
       };
       "a-b" = { kind = "unit"; unit = "x@y\\x2dz.service"; ladder = [ { action = "run"; argv = [ "/bin/true" ]; } ]; };
       "otto/agent".budget.capacity = 3;

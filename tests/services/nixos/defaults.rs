@@ -1,6 +1,6 @@
 //! Tests the module's defaults for pages and ladders.
 
-use crate::nix::{Node, node};
+use crate::nix::{Node, evaluate, node};
 use std::path::Path;
 use std::process::Command;
 use zeta_bft_host::paths::Paths;
@@ -53,7 +53,7 @@ fn severities_and_the_digest_need_no_page_destination_and_yield_to_the_operators
 
 #[test]
 fn the_removed_option_recommended_names_what_changes() {
-    let node = active("recommended = true;");
+    let node = evaluate("{ zeta.bft = { active = true; recommended = true; }; }").unwrap();
     let failed = node.failed();
     assert!(failed.iter().any(|message| message.contains("tickLimit returns to 30m")), "{failed:?}");
 }

@@ -165,13 +165,19 @@ let
     let
       load = module: if builtins.isPath module then load (import module) else if isFunction module then module all' else module;
       all' = args // { inherit config lib; inherit (result) options; };
-      close = module:
-        let m = load module; in
-        concatMap close (m.imports or [ ]) ++ [{ file = if builtins.isPath module then module else null; inherit m; }];
+      # A module without a file of its own is identified by its place in the file that imports it.
+      close = place: module:
+        let
+          m = load module;
+          imports = m.imports or [ ];
+          file = if builtins.isPath module then toString module else place;
+          closeImport = n: close (if file == null then null else "${file}:${toString n}") (builtins.elemAt imports n);
+        in
+        concatLists (genList closeImport (length imports)) ++ [{ inherit file m; }];
       # A file that is imported twice counts once.
       isRepeated = seen: next: next.file != null && any (other: other.file == next.file) seen;
       closed = map (entry: entry.m)
-        (foldl' (seen: next: if isRepeated seen next then seen else seen ++ [ next ]) [ ] (concatMap close modules));
+        (foldl' (seen: next: if isRepeated seen next then seen else seen ++ [ next ]) [ ] (concatMap (close null) modules));
       structured = m: m ? options || m ? config;
       options = foldl' (mergeOptions path) { } (map (m: m.options or { }) closed);
       config = evalTree path options

@@ -5,6 +5,7 @@ use super::edit::{self, configured_value};
 use toml::{Table, Value};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::toml_source::SourceFile;
+use zeta_bft_untrusted::mask::mask_conservatively;
 
 /// The keys of a probe that say what it tests. A new probe keeps all others.
 const PROBE_TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
@@ -29,6 +30,19 @@ pub enum NewProbe {
 }
 
 impl NewProbe {
+    /// Whether the probe seems to hold a password or a token.
+    pub fn has_secret(&self) -> bool {
+        let text = match self {
+            Self::Http(url) => url.clone(),
+            Self::Tcp { send, .. } => send.clone().unwrap_or_default(),
+            Self::Exec(argv) => argv.join(" "),
+        };
+        // Redis, POP3, FTP, SMTP and IMAP log in with these words.
+        let is_login = |word: &str| ["AUTH", "PASS", "LOGIN"].iter().any(|login| word.eq_ignore_ascii_case(login));
+        let logs_in = matches!(self, Self::Tcp { .. }) && text.split_whitespace().any(is_login);
+        logs_in || text.lines().any(|line| mask_conservatively(line) != line)
+    }
+
     /// The keys and values of this probe's table in the configuration.
     fn toml_keys(&self) -> Vec<(&'static str, Value)> {
         match self {
@@ -180,5 +194,36 @@ mod tests {
             web(Some(NewProbe::Exec(vec!["/bin/check".into(), "${x}".into()]))).nix_option(),
             r#"zeta.bft.subjects."web" = { kind = "unit"; unit = "web.service"; probe.exec = [ "/bin/check" "\${x}" ]; };"#
         );
+    }
+
+    #[test]
+    fn a_probe_with_a_password_is_told_from_one_without() {
+        let exec = |line: &str| NewProbe::Exec(line.split(' ').map(str::to_owned).collect());
+        let tcp = |send: &str| NewProbe::Tcp { address: "127.0.0.1:1".into(), send: Some(send.into()), expect: None };
+        let http = |url: &str| NewProbe::Http(url.into());
+
+        for probe in [
+            tcp("AUTH pw\r\nPING\r\n"),
+            tcp("*2\r\n$4\r\nauth\r\n$2\r\npw\r\n"),
+            exec("/usr/bin/redis-cli -a pw ping"),
+            exec("/usr/bin/redis-cli --pass pw ping"),
+            exec("/usr/bin/redis-cli -u redis://default:pw@127.0.0.1 ping"),
+            exec("/usr/bin/mysqladmin -uprobe -ppw ping"),
+            exec("/usr/bin/env PGPASSWORD=pw psql -c select"),
+            exec("/usr/bin/curl -u probe:pw http://127.0.0.1/"),
+            http("http://127.0.0.1/alive?token=swordfish"),
+        ] {
+            assert!(probe.has_secret(), "{probe:?}");
+        }
+        for probe in [
+            tcp("PING\r\n"),
+            tcp("GET /login HTTP/1.1\r\n\r\n"),
+            exec("/usr/bin/pg_isready -h 127.0.0.1 -p 5432"),
+            exec("/nix/store/0c7k3xq1vz9bw4f8m2dh6ya5rjnsglpi-redis-7.2/bin/redis-cli -p 6380 ping"),
+            exec("/usr/bin/sh -c . /etc/zeta-bft/probes/redis && redis-cli ping | grep -x PONG"),
+            http("http://127.0.0.1:8080/auth/health?full=1"),
+        ] {
+            assert!(!probe.has_secret(), "{probe:?}");
+        }
     }
 }

@@ -31,6 +31,9 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
             Err(ReportRejection::OtherBoot) => {
                 section.skipped("lookout-unread", subject, ReportRejection::OtherBoot.to_string())
             }
+            Err(ReportRejection::Unreadable(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                section.skipped("lookout-unread", subject, "only root and the agents can read the collector's report")
+            }
             Err(rejection) => {
                 let text = format!("{rejection}; agents cannot see k3s's error log or detect empty key files");
                 let fix = format!("check `journalctl -u {UNIT}`, then run `systemctl restart {UNIT}`");
@@ -73,7 +76,7 @@ mod tests {
         let publish_sample = |unseen: &[&str]| {
             let files = FileFacts { unseen: unseen.iter().map(ToString::to_string).collect(), ..FileFacts::default() };
             let facts = RootFacts { files, ..RootFacts::default() };
-            publish(&path, &subject, clock::boot_id().unwrap(), now, &facts).unwrap();
+            publish(&path, &[], &subject, clock::boot_id().unwrap(), now, &facts).unwrap();
         };
         publish_sample(&[]);
         assert_eq!(found(&report, &subject, now), []);
@@ -84,7 +87,7 @@ mod tests {
             [("lookout-forged", FindingLevel::Error)]
         );
         let facts = RootFacts::default();
-        publish(&path, &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
+        publish(&path, &[], &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
         assert_eq!(found(&report, &subject, now), [("lookout-unread", FindingLevel::Skipped)]);
         publish_sample(&["/var/lib/kubelet: gone"]);
         assert_eq!(found(&report, &subject, now), [("lookout-unseen", FindingLevel::Skipped)]);

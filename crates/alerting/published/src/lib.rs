@@ -12,6 +12,7 @@
 pub mod boots;
 pub mod opinion;
 pub mod outages;
+pub mod own_text;
 pub mod persona_days;
 pub mod recent_ticks;
 pub mod runaway;

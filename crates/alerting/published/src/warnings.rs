@@ -194,27 +194,32 @@ pub struct WarningBoard(Arc<Mutex<BoardState>>);
 
 #[derive(Debug)]
 struct BoardState {
-    file: PathBuf,
+    file: PolledFile<PublishedWarnings>,
     published: PublishedWarnings,
     has_changed: bool,
 }
 
 impl WarningBoard {
     pub fn for_subject(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
-        Self::for_file(subject_file(paths, persona, subject))
+        Self::for_pagers(paths, subject_file(paths, persona, subject))
     }
 
     /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
     pub fn for_probes(paths: &Paths, persona: &PersonaId) -> Self {
-        Self::for_file(probes_file(paths, persona))
+        Self::for_pagers(paths, probes_file(paths, persona))
     }
 
     /// The board for [`PageCause::NODE_WARNINGS`].
     pub fn for_node(paths: &Paths, persona: &PersonaId) -> Self {
-        Self::for_file(node_file(paths, persona))
+        Self::for_file(PolledFile::new(node_file(paths, persona), MAX_BYTES))
     }
 
-    fn for_file(file: PathBuf) -> Self {
+    /// A board whose warnings can quote a subject's [own text](crate::own_text).
+    fn for_pagers(paths: &Paths, file: PathBuf) -> Self {
+        Self::for_file(PolledFile::new(file, MAX_BYTES).with_extra_readers(crate::own_text::pager_uids(paths)))
+    }
+
+    fn for_file(file: PolledFile<PublishedWarnings>) -> Self {
         let state = BoardState { file, published: PublishedWarnings::default(), has_changed: true };
         Self(Arc::new(Mutex::new(state)))
     }
@@ -298,7 +303,7 @@ impl WarningBoard {
         }
         state.published.taken_at = now.as_nanos();
 
-        let file = PolledFile::new(&state.file, MAX_BYTES);
+        let file = state.file.clone();
         let published = state.published.clone();
         Some(move || file.write(&published))
     }

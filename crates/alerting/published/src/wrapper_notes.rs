@@ -2,6 +2,7 @@
 //!
 //! The notes are for display and never reach a vote. The persona's user can write the file, so its text is untrusted.
 
+use crate::own_text;
 use crate::recent_ticks::FailingTicks;
 use crate::runaway::RunawayTick;
 use crate::settings_note::SettingsNote;
@@ -205,23 +206,35 @@ impl WrapperNotes {
     /// Reads the status details that a persona's wrapper publishes, and sanitises their text. `None` if the file is
     /// missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
-        notes_file(paths, persona).read().ok().map(Self::sanitised)
+        notes_file(paths, persona).read_fullest().ok().map(Self::sanitised)
     }
 
     /// Publishes the notes. Their texts are shortened first, because a reader ignores a file that is too large.
     pub fn write(&self, paths: &Paths, persona: &PersonaId) -> io::Result<()> {
-        notes_file(paths, persona).write(&self.clone().sanitised())
+        let whole = self.clone().sanitised();
+        let public = whole.clone().without_own_text(persona.as_str());
+        notes_file(paths, persona).write_with_private_copy(&public, &whole, own_text::pager_uids(paths))
     }
 
-    /// Reduces each untrusted text to one masked line, and limits the number of disk blocks and settings notes.
-    fn sanitised(mut self) -> Self {
-        let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
+    #[must_use]
+    pub fn without_own_text(mut self, persona: &str) -> Self {
+        own_text::hide(persona, self.own_texts());
+        self
+    }
+
+    /// The errors and tool calls that the persona's programs have printed.
+    fn own_texts(&mut self) -> impl Iterator<Item = &mut String> {
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         let call = self.calls.iter_mut().chain(&mut self.stalled_calls).map(|calls| &mut calls.call);
         let call = call.chain(self.stall_cause.iter_mut().flat_map(|cause| &mut cause.failed_call));
         let call = call.chain(self.timeout.iter_mut().flat_map(|timeout| &mut timeout.open_call));
-        let errors = tick_error.chain(&mut self.failed_check).chain(&mut self.unloaded_rules);
-        for text in versions.chain(call).chain(errors) {
+        call.chain(tick_error).chain(&mut self.failed_check).chain(&mut self.unloaded_rules)
+    }
+
+    /// Reduces each untrusted text to one masked line, and limits the number of disk blocks and settings notes.
+    fn sanitised(mut self) -> Self {
+        self.own_texts().for_each(|text| *text = untrusted::safe_line(text));
+        for text in self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]) {
             *text = untrusted::safe_line(text);
         }
 

@@ -9,6 +9,7 @@ use super::results::RepairResults;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
+use zeta_bft_published::own_text;
 
 /// A node's status as the warden shows it: the view of the committee, the problem list, the headline and the counts.
 #[derive(Clone, Debug, Default)]
@@ -97,6 +98,17 @@ impl NodeOverview {
             |problem: &Problem| problem.kind == ProblemKind::Recovering && problem.subject.as_deref() == Some(subject);
         self.problems.retain(|problem| !is_mere_warning(problem) || is_its_page(problem));
         Self::new(self.view, self.problems, self.results)
+    }
+
+    /// Hides the [own text](own_text) of each subject for whose name `may_read` is false.
+    #[must_use]
+    pub fn with_own_text_of(mut self, may_read: impl Fn(&str) -> bool) -> Self {
+        for Problem { subject, error, .. } in &mut self.problems {
+            if let Some(name) = subject.as_deref().filter(|name| !may_read(name)) {
+                own_text::hide(name, error);
+            }
+        }
+        self
     }
 
     /// Whether the node is degraded, but only by warnings that leave every subject working.

@@ -65,7 +65,7 @@ impl FirstSuccessRecord {
     }
 }
 
-fn write_record(file: &Path, content: &str) -> std::io::Result<()> {
+pub(crate) fn write_record(file: &Path, content: &str) -> std::io::Result<()> {
     if let Some(directory) = file.parent() {
         std::fs::create_dir_all(directory)?;
     }

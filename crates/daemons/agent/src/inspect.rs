@@ -17,8 +17,10 @@ use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, PersonaId, Round, R
 use zeta_bft_core::protocol::view::{AgentPeer, AgentView, PersonaStatus, SubjectStatus, WardenView};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer};
+use zeta_bft_published::own_text::OwnTextReaders;
 use zeta_bft_status::{self as inspect, ViewContext};
 
 /// Time between two updates of a `Watch` stream.
@@ -33,6 +35,7 @@ pub(super) struct AgentInspector {
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
     pub(super) has_isolated_users: bool,
+    pub(super) readers: OwnTextReaders,
     pub(super) sender: EventSender,
     pub(super) probe_results: super::probes::ProbeResults,
 }
@@ -205,7 +208,12 @@ impl InspectService for AgentInspector {
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
         let subject = self.resolve_subject(Some(&request.get_ref().about))?;
         let mut view = self.quorum_view(subject.as_ref()).await?;
-        let probed = subject.as_ref().map(|subject| self.probe_results.to_explanation(subject, &self.me));
+        let caller = calling_process(&request).ok();
+        let probed = subject.as_ref().map(|subject| {
+            let may_read =
+                caller.is_some_and(|caller| self.readers.may_read(caller.uid, &self.policy, subject.as_str()));
+            self.probe_results.to_explanation(subject, &self.me, may_read)
+        });
         Ok(Response::new(v1::Explanation {
             subject: view.subjects.pop(),
             summary: ONLY_WARDEN.to_owned(),

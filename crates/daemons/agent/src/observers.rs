@@ -4,6 +4,7 @@ use crate::first_success::FirstSuccessRecord;
 use crate::pace::PingPace;
 use crate::peers::AgentContext;
 use crate::ping_schedule::PingSchedule;
+use crate::probes::skipped_jobs::SkipWatch;
 use crate::probes::{self, ProbeResults, Prober};
 use crate::status_page::TickLog;
 use crate::{k3s, wrappers};
@@ -129,7 +130,7 @@ impl Observers {
         tasks.spawn(schedule.run());
     }
 
-    /// Spawns a prober for each unit that has a probe, and the task that warns about probes that cannot run.
+    /// Spawns a prober for each unit that has a probe, and the tasks that watch what no probe shows.
     fn watch_probes(&mut self, settings: &Settings, agent: &AgentContext, tasks: &mut JoinSet<()>) {
         for (subject, probe) in settings.probes.clone() {
             let challenges = self.open_challenge_channel(&subject);
@@ -147,11 +148,20 @@ impl Observers {
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));
         }
 
-        // This also runs if no unit has a probe, so that removing a probe ends its warning.
-        if settings.policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
-            let board = WarningBoard::for_probes(&settings.paths, &agent.me);
-            let probed = settings.probes.keys().cloned().collect();
-            tasks.spawn(probes::warnings::keep_published(board, probed, self.probe_results.clone()));
+        let services = || settings.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::Unit);
+        if services().next().is_none() {
+            return;
         }
+
+        let (units, results) = (&agent.units, &self.probe_results);
+        let unprobed =
+            services().filter(|(_, service)| !service.rules.has_probe).map(|(name, _)| name.clone()).collect();
+        tasks.spawn(probes::paused::watch(unprobed, units.clone(), results.clone(), agent.sender.clone()));
+
+        // This also runs if no unit has a probe, so that removing a probe ends its warning.
+        let board = WarningBoard::for_probes(&settings.paths, &agent.me);
+        let watches =
+            services().map(|(name, service)| SkipWatch::open(&settings.paths, &agent.me, name, &service.unit));
+        tasks.spawn(probes::warnings::keep_published(board, watches.collect(), units.clone(), results.clone()));
     }
 }

@@ -8,6 +8,8 @@
 mod exec;
 mod network;
 mod outcome;
+pub(super) mod paused;
+pub(super) mod skipped_jobs;
 mod streak;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,7 @@ use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::v1::{Explanation, LookView};
+use zeta_bft_published::own_text;
 use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
 use zeta_bft_untrusted as untrusted;
 
@@ -44,6 +47,9 @@ use zeta_bft_untrusted as untrusted;
 const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
 /// A probe that ends this long after its time limit shows that the agent was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+
+/// For this long after a reload, a service may still answer as it did before.
+const RELOAD_TIME: Duration = Duration::from_secs(5);
 
 /// How long a probe result stays valid. The limit is twice the longest normal gap between two results.
 pub(super) fn max_result_age(probe: &Probe) -> Duration {
@@ -86,10 +92,13 @@ impl ProbeResults {
     }
 
     /// The latest result for `subject`, as `explain` shows it for the agent `me`. Empty if there is none.
-    pub(super) fn to_explanation(&self, subject: &SubjectName, me: &PersonaId) -> Explanation {
+    pub(super) fn to_explanation(&self, subject: &SubjectName, me: &PersonaId, has_own_text: bool) -> Explanation {
         let Some((at, mut observation)) = self.lock_latest().get(subject).cloned() else {
             return Explanation::default();
         };
+        if !has_own_text && !observation.has_only_our_words && !observation.finding.seen.is_empty() {
+            observation.finding.seen = own_text::hidden(subject.as_str());
+        }
         observation.finding.persona = me.to_string();
         observation.finding.age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
         observation.encode()
@@ -153,6 +162,8 @@ impl Prober {
         let mut challenge = None;
         let mut last_failure = None;
         let mut counted_key = None;
+        let mut reloaded_at = None;
+        let mut passed_at = Timestamp::ZERO;
 
         loop {
             let run = self.current_run(&units);
@@ -195,6 +206,13 @@ impl Prober {
                 }
                 probed = probing => probed,
             };
+
+            reloaded_at = units.context(&self.subject).reloaded_at.or(reloaded_at);
+            if outcome == ProbeOutcome::Passed {
+                passed_at = began;
+            }
+            let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME);
+            let outcome = if is_unproven { outcome.after_reload() } else { outcome };
 
             let outcome = self.correct_failure_by_process_state(outcome, &units, &mut starvation).await;
             let now = clock::now();
@@ -320,7 +338,10 @@ impl Prober {
             ..LookView::default()
         };
 
-        let observation = Observation { finding: view.clone(), ..Observation::default() };
+        // Only a command's output and a TCP reply are quoted.
+        let has_only_our_words =
+            matches!(target, ProbeTarget::Http { .. }) || last_failure.is_none() && *outcome == ProbeOutcome::Passed;
+        let observation = Observation { finding: view.clone(), has_only_our_words, ..Observation::default() };
         let before = self.results.lock_latest().insert(subject.clone(), (now, observation));
         let has_status_changed = before.is_none_or(|(_, before)| before.finding.row != view.row);
         if has_status_changed {

@@ -53,7 +53,8 @@ impl ObservationSource for AgentObservations {
     /// The evidence for the model: what has changed, the latest probe's findings, and the last tick's error line.
     fn notes(&self, subject: &SubjectName) -> Vec<EvidenceNote> {
         let mut notes = Vec::new();
-        if let Some((_, Observation { finding, changes, facts })) = self.results.lock_latest().get(subject).cloned() {
+        if let Some((_, Observation { finding, changes, facts, .. })) = self.results.lock_latest().get(subject).cloned()
+        {
             notes.extend(changes.map(|changes| EvidenceNote { kind: NoteKind::Change, text: changes.what }));
             let probed = facts.into_iter().chain([finding.says, finding.seen]);
             notes.extend(probed.map(|text| EvidenceNote { kind: NoteKind::Probe, text }));

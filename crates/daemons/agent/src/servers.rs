@@ -17,6 +17,7 @@ use zeta_bft_net::grpc::tls::TcpServer;
 use zeta_bft_net::http;
 use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
 use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
+use zeta_bft_published::own_text::OwnTextReaders;
 
 /// The mode of the agent's socket. Any local user may connect, because peers are identified by their process, and
 /// statements by their signatures.
@@ -45,6 +46,7 @@ impl AgentServers {
             roster: Arc::clone(&agent.roster),
             policy: Arc::clone(&agent.policy),
             has_isolated_users: settings.isolation,
+            readers: OwnTextReaders::new(&settings.paths, []),
             sender: agent.sender.clone(),
             probe_results: observers.probe_results.clone(),
         };

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use zeta_bft_backend::{Backend, BackendEvent};
 use zeta_bft_core::protocol::agent::AgentInput;
-use zeta_bft_core::protocol::evidence::{PartOfUnit, UnitState};
+use zeta_bft_core::protocol::evidence::{UnitContext, UnitState};
 use zeta_bft_core::protocol::types::SubjectName;
 
 type UnitsBySubject = BTreeMap<SubjectName, KnownUnit>;
@@ -15,7 +15,7 @@ type UnitsBySubject = BTreeMap<SubjectName, KnownUnit>;
 #[derive(Debug)]
 struct KnownUnit {
     state: Option<UnitState>,
-    parts: Vec<PartOfUnit>,
+    context: UnitContext,
 }
 
 /// The writing end of [`KnownUnits`].
@@ -32,9 +32,9 @@ impl KnownUnitsWriter {
         (Self(sender), KnownUnits(receiver))
     }
 
-    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, parts: Vec<PartOfUnit>) {
+    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, context: UnitContext) {
         self.0.send_modify(|states| {
-            states.insert(subject, KnownUnit { state, parts });
+            states.insert(subject, KnownUnit { state, context });
         });
     }
 }
@@ -48,9 +48,13 @@ impl KnownUnits {
         self.0.borrow().get(subject)?.state
     }
 
+    pub(super) fn context(&self, subject: &SubjectName) -> UnitContext {
+        self.0.borrow().get(subject).map(|unit| unit.context.clone()).unwrap_or_default()
+    }
+
     /// The units with `PartOf=` the subject's unit.
     pub(super) fn part_of_units(&self, subject: &SubjectName) -> Vec<String> {
-        self.0.borrow().get(subject).iter().flat_map(|unit| &unit.parts).map(|part| part.unit.clone()).collect()
+        self.0.borrow().get(subject).iter().flat_map(|unit| &unit.context.parts).map(|part| part.unit.clone()).collect()
     }
 
     /// Returns when any unit changes. Never returns after the writer is dropped.
@@ -70,7 +74,7 @@ pub(super) async fn forward_unit_states<B: Backend>(backend: B, units: KnownUnit
                 if state.is_none() {
                     warn!(%subject, "cannot get the unit's state from the service manager");
                 }
-                units.set(subject.clone(), state, backend.context(&subject).parts);
+                units.set(subject.clone(), state, backend.context(&subject));
                 if sender.send_local(LoopMessage::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }

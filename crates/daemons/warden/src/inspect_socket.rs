@@ -19,8 +19,10 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
+use zeta_bft_published::own_text::OwnTextReaders;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::{self as inspect, ViewContext, receipts};
@@ -158,13 +160,14 @@ impl Committee {
 pub(crate) struct InspectSocket {
     committee: Arc<Committee>,
     mailbox: Mailbox,
+    readers: OwnTextReaders,
 }
 
 impl InspectSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub(crate) fn new(committee: Committee, mailbox: Mailbox) -> Self {
-        Self { committee: Arc::new(committee), mailbox }
+    pub(crate) fn new(committee: Committee, mailbox: Mailbox, readers: OwnTextReaders) -> Self {
+        Self { committee: Arc::new(committee), mailbox, readers }
     }
 
     pub fn routes(self) -> Routes {
@@ -183,11 +186,18 @@ impl InspectSocket {
     fn requested_subject(&self, request: &v1::QuorumRequest) -> Result<Option<SubjectName>, Status> {
         request.subject.as_deref().map(|name| self.committee.find_subject(name)).transpose()
     }
-}
 
-/// The view to send. The problem list is large, so only a client that asks for it gets it.
-fn encode_view(overview: NodeOverview, with_problems: bool) -> v1::QuorumView {
-    if with_problems { overview.encode() } else { overview.view }
+    /// Turns an overview into the answer to `request`. The problem list is large, so only a client that asks gets it.
+    fn view_encoder(&self, request: &Request<v1::QuorumRequest>) -> impl Fn(NodeOverview) -> v1::QuorumView + use<> {
+        let with_problems = request.get_ref().with_problems;
+        let caller = calling_process(request).ok();
+        let (readers, policy) = (self.readers.clone(), Arc::clone(&self.committee.policy));
+
+        move |overview| {
+            let may_read = |name: &str| caller.is_some_and(|caller| readers.may_read(caller.uid, &policy, name));
+            if with_problems { overview.with_own_text_of(may_read).encode() } else { overview.view }
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -195,10 +205,9 @@ impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
-        let with_problems = request.get_ref().with_problems;
         let overview =
             self.query(move |committee, snapshot| committee.overview(snapshot, &tracker, subject.as_ref())).await?;
-        Ok(Response::new(encode_view(overview, with_problems)))
+        Ok(Response::new(self.view_encoder(&request)(overview)))
     }
 
     type WatchStream = ReplyStream<v1::QuorumView>;
@@ -207,8 +216,7 @@ impl InspectService for InspectSocket {
         let subject = self.requested_subject(request.get_ref())?;
         let (views, watched) = mpsc::channel(WATCH_QUEUE_CAPACITY);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
-        let with_problems = request.get_ref().with_problems;
-        let views = ReceiverStream::new(watched).map(move |overview| Ok(encode_view(overview, with_problems)));
+        let views = ReceiverStream::new(watched).map(self.view_encoder(&request)).map(Ok);
         Ok(Response::new(Box::pin(views)))
     }
 

@@ -75,6 +75,7 @@ use zeta_bft_net::grpc::limits::unit_uids;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixServer, refused_processes, serve};
 use zeta_bft_net::http::{self, DaemonHealth, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
+use zeta_bft_published::own_text::OwnTextReaders;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::site::LocalSetup;
@@ -347,7 +348,9 @@ fn serve_sockets<B: Backend>(
     let operator = diagnosis::add_service(operator, coordinator, runbooks::AllowedCallers::Operator(operators));
     let agents = runbooks::add_service(agents.routes(), mailbox, runbooks::AllowedCallers::for_agents(policy));
     let agents = diagnosis::add_service(agents, coordinator, runbooks::AllowedCallers::for_agents(policy));
-    let inspect = page_socket::add_service(InspectSocket::new(committee, mailbox.clone()).routes(), pager, None);
+    let readers = OwnTextReaders::new(paths, []);
+    let inspect =
+        page_socket::add_service(InspectSocket::new(committee, mailbox.clone(), readers).routes(), pager, None);
 
     let users = || unit_uids(policy);
     let pages = page_socket::NAME;

@@ -60,6 +60,7 @@ use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceSer
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use zeta_bft_posts::settings::PostsConfig;
+use zeta_bft_published::own_text::OwnTextReaders;
 use zeta_bft_rollback::RollbackKeeper;
 
 /// The socket is open to all users, because agents run as other users. The socket's directory controls access.
@@ -75,6 +76,10 @@ pub struct WrapperConfig {
     pub settings: PersonaSettings,
     /// The committee's uids. Each has reserved connections on the socket, which other users cannot take.
     pub committee_uids: Vec<u32>,
+    /// The uids of the agents and the guard posts, which may read a tick's error line.
+    pub daemon_uids: Vec<u32>,
+    /// The wrapper's own unit.
+    pub unit: String,
     /// The uid of this persona's agent. `None` under `zeta-bft up`, which runs everything as one user.
     pub agent_uid: Option<u32>,
     /// The guard posts' configuration. If set, the wrapper runs ticks only when a post asks.
@@ -151,7 +156,8 @@ pub async fn run(
     let metrics = WrapperMetrics::new(&config.persona);
     let exposition = metrics.exposition();
     let health = DaemonHealth::starting();
-    let progress = TickProgress::new(config.settings.tick_interval, metrics);
+    let readers = OwnTextReaders::new(&config.paths, config.daemon_uids.iter().copied());
+    let progress = TickProgress::new(config.settings.tick_interval, metrics, config.persona.clone(), readers);
     if config.posts.is_none() {
         // The agents take a wrapper that has begun no tick for an idle host of guard posts, which is healthy.
         progress.begin_tick(clock::now());

@@ -84,12 +84,22 @@ pub(super) struct TickWatches {
 /// Why a command runs. Only a tick's output is logged.
 pub(super) enum RunPurpose<'a> {
     Check,
-    Tick(&'a TickWatches),
+    Tick {
+        watches: &'a TickWatches,
+        stdin: Stdio,
+    },
     /// A question may run during a tick, so only its own descendants and process group are killed when it ends. After a
     /// check or a tick, all of the wrapper's descendants are killed, including orphans.
     Question {
         stdin: Stdio,
     },
+}
+
+/// A file with `text` that has no name, for a command's standard input.
+pub(crate) fn memory_file(text: &str) -> std::io::Result<std::fs::File> {
+    let file = std::fs::File::from(rustix::fs::memfd_create("prompt", rustix::fs::MemfdFlags::CLOEXEC)?);
+    std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0)?;
+    Ok(file)
 }
 
 /// Runs commands in a persona's environment, which is the same for a tick and for the CLI's version probe.
@@ -121,12 +131,12 @@ impl CommandRunner<'_> {
         limits: TimeLimits,
         capture: OutputCapture,
     ) -> Option<CommandRun> {
-        let watches = if let RunPurpose::Tick(watches) = purpose { Some(watches) } else { None };
+        let watches = if let RunPurpose::Tick { watches, .. } = purpose { Some(watches) } else { None };
         let relay = watches.map(|watches| &watches.relay);
         let is_beside_tick = matches!(purpose, RunPurpose::Question { .. });
 
         let mut command = self.build_command(argv);
-        if let RunPurpose::Question { stdin } = purpose {
+        if let RunPurpose::Tick { stdin, .. } | RunPurpose::Question { stdin } = purpose {
             command.stdin(stdin);
         }
 

@@ -24,6 +24,7 @@ use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport};
 use zeta_bft_host::clock;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_judge::{SettingsEvidence, TickVerdict, schedule_now_if_settings_damaged};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_rollback::RollbackKeeper;
@@ -208,6 +209,15 @@ impl TickPipeline {
 
     /// Adds the brief and the budget to a job that is due, and runs its model unless its CLI or settings forbid that.
     async fn run_due_job(&mut self, job: &mut TickJob, overview: Option<&NodeOverview>) -> Option<TickOutcome> {
+        let outcome = self.run_until_stopped(job, overview).await;
+        // A run that has ended its own wrapper stays counted against an update.
+        if job.role == TickRole::Own && (outcome.is_some() || is_stop_requested(&job.wrapper).await) {
+            self.keeper.cli.end_run().await;
+        }
+        outcome
+    }
+
+    async fn run_until_stopped(&mut self, job: &mut TickJob, overview: Option<&NodeOverview>) -> Option<TickOutcome> {
         // A guest's tick counts as running too, so that a repair of this wrapper for a BROKEN fault waits for its end.
         self.progress.begin_tick(clock::now());
         brief::add_to_prompt(job, overview, !self.progress.has_result()).await;
@@ -233,9 +243,6 @@ impl TickPipeline {
             self.spending.account_for_tick(job, budget, &mut finished).await;
             finished.program_fingerprint = if job.role == TickRole::Own { program } else { None };
             outcome = TickOutcome::Finished(finished.into());
-        }
-        if job.role == TickRole::Own {
-            self.keeper.cli.end_run().await;
         }
         Some(outcome)
     }
@@ -412,4 +419,13 @@ impl TickPipeline {
 /// Asks the warden whether the wrapper may repair the job's persona now.
 async fn may_repair(job: &TickJob) -> bool {
     repair_query::is_repair_allowed(&job.wrapper.paths, job.persona.as_str()).await
+}
+
+/// Whether the service manager is stopping the wrapper, as opposed to a signal from elsewhere, such as from its tick.
+async fn is_stop_requested(wrapper: &WrapperConfig) -> bool {
+    if ServiceManager::for_paths(&wrapper.paths) == ServiceManager::Up {
+        return true;
+    }
+    let unit = tokio::time::timeout(Duration::from_secs(1), zeta_bft_host::systemd::sample_unit(&wrapper.unit)).await;
+    unit.ok().flatten().is_none_or(|unit| unit.job_pending)
 }

@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::{Dated, PolledFile};
+use zeta_bft_published::own_text;
 use zeta_bft_status::problems::disk::FullDisk;
 
 /// A post counts as down once its heartbeat is older than this.
@@ -46,7 +47,11 @@ fn board_file(paths: &Paths, post: u32) -> PolledFile<PostsBoard> {
 }
 
 pub(crate) fn publish_board(paths: &Paths, post: u32, board: &PostsBoard) -> io::Result<()> {
-    board_file(paths, post).write(board)
+    let mut public = board.clone();
+    public.cooldowns.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.error));
+    public.failing_ticks.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.ticks.error));
+    public.unsaved_memory.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.notes));
+    board_file(paths, post).write_with_private_copy(&public, board, own_text::pager_uids(paths))
 }
 
 pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: StaffingSummary) -> io::Result<()> {
@@ -95,5 +100,5 @@ pub fn read_board(paths: &Paths, count: u32) -> Option<PostsBoard> {
 }
 
 fn read_post_board(paths: &Paths, post: u32) -> Option<PostsBoard> {
-    board_file(paths, post).read().ok()
+    board_file(paths, post).read_fullest().ok()
 }

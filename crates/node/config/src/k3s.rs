@@ -8,6 +8,7 @@ use zeta_bft_k3s::collector::WatchedSubject;
 use zeta_bft_k3s::settings::keys::K3sKeys;
 use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_policy::never;
+use zeta_bft_published::own_text;
 use zeta_bft_settings::merged::{Located, MergedTable};
 
 /// Selects the k3s-only keys of `[subjects.NAME]` from every file.
@@ -33,14 +34,14 @@ pub(super) fn pod_settings<'a>(
         .collect()
 }
 
-/// The validated `data_dir` of the subject `name`, or `None` if the key is not set.
+/// The validated `data_dir` of the subject `name`, or `None` if it is the default.
 pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, ConfigError> {
     let Some(Located { value, location: place }) = inputs.last_value(|file| file.subjects.get(name)?.data_dir.as_ref())
     else {
         return Ok(None);
     };
     never::check_normalised(value).map_err(|error| place.error(error.to_string()))?;
-    Ok(Some(value.into()))
+    Ok((value != zeta_bft_k3s::settings::K3sSettings::DATA).then(|| value.into()))
 }
 
 /// The collector's settings for every configured k3s.
@@ -48,7 +49,13 @@ pub fn collector_settings(settings: &Settings) -> Vec<WatchedSubject> {
     let watched = settings.k3s.iter().filter_map(|(subject, k3s)| {
         let unit = settings.policy.subjects.get(subject)?.unit.clone();
         let place = settings.paths.lookout(subject);
-        Some(WatchedSubject { subject: subject.clone(), unit, settings: k3s.observer(), place })
+        Some(WatchedSubject {
+            subject: subject.clone(),
+            unit,
+            settings: k3s.observer(),
+            place,
+            readers: own_text::agent_uids(&settings.policy).collect(),
+        })
     });
     watched.collect()
 }

@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy};
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 use zeta_bft_harness::settings::{PersonaFootprint, PersonaSettings};
 use zeta_bft_posts::settings::PostsConfig;
+use zeta_bft_published::own_text;
 
 /// The settings that a wrapper starts with. None depends on the mode or on the guarded services, because a change
 /// restarts the wrapper, and a restart must wait for the running tick.
@@ -16,6 +17,9 @@ pub struct WrapperSettings {
     pub persona: PersonaSettings,
     /// The uid of each wrapper, agent and guard post. Under `zeta-bft up`, each is `None`.
     pub users: Vec<Option<u32>>,
+    /// The uids of the agents and the guard posts.
+    pub daemon_uids: Vec<u32>,
+    pub unit: String,
     pub agent_uid: Option<u32>,
     pub posts: Option<PostsConfig>,
     pub ping: Duration,
@@ -55,6 +59,10 @@ impl WrapperSettings {
                 ..persona_settings
             },
             users: members.map(|member| subject_uid(node, &member)).chain(post_users).collect(),
+            daemon_uids: own_text::agent_uids(&node.policy)
+                .chain(node.posts.as_ref().and_then(|posts| posts.uid))
+                .collect(),
+            unit: node.policy.subject(&subject)?.unit.clone(),
             agent_uid: subject_uid(node, &SubjectName::agent(persona)),
             posts: node.posts.clone().map(|posts| PostsConfig { notes: Vec::new(), ..posts }),
             ping: node.policy.timing.ping,

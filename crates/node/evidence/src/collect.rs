@@ -4,7 +4,7 @@ use crate::document::{DocumentSection, EvidenceDocument, SourceLines, lines_or_r
 use crate::limit::read_on_thread;
 use crate::log::{ParsedLog, input, journal};
 use crate::sources::committee::{self, CommitteeFindings};
-use crate::sources::configuration::{UnitConfiguration, read_tokens};
+use crate::sources::configuration::UnitConfiguration;
 use crate::sources::k3s::K3sEvidence;
 use crate::sources::{changes, disks, host, network, ports, unit};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::EvidenceNote;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::discovery::secrets::read_tokens;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// A fault's first error can precede its detection by this long.
@@ -177,10 +178,9 @@ impl<'a> SubjectCollector<'a> {
 
         // Read the tokens separately. The data directory may be on another disk, and if that disk hangs, the rest of
         // the configuration must still be shown.
-        if let Some(files) = self.k3s.map(|k3s| configuration.token_files(root_directory(), k3s.data())) {
-            for token in read_on_thread("tokens", move || Ok(read_tokens(&files))).await.unwrap_or_default() {
-                configuration.secrets.learn("token", &token);
-            }
+        let files = configuration.token_files.clone();
+        for token in read_on_thread("tokens", move || Ok(read_tokens(&files))).await.unwrap_or_default() {
+            configuration.secrets.learn("token", &token);
         }
         configuration
     }

@@ -8,12 +8,15 @@ mod usual;
 pub mod workloads;
 
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{OutputLimits, journalctl, systemctl};
+use zeta_bft_k3s::settings::discovery::secrets::read_secrets;
 use zeta_bft_status::response::details::QuotedLineKind;
+use zeta_bft_untrusted::mask::KnownSecrets;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
@@ -91,6 +94,8 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     if policy.kind == SubjectKind::Unit && !log.text.is_empty() {
         log.usual_lines = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
     }
+    let k3s_data = settings.k3s.get(&name).map(|k3s| k3s.data().to_owned());
+    log.mask(&read_unit_secrets(unit.to_owned(), k3s_data).await?);
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
@@ -114,6 +119,14 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
         last_lines: masked_last_lines(&log.text),
         ..crash
     })
+}
+
+/// Reads on a detached thread, so that a disk that hangs cannot keep the process from ending.
+async fn read_unit_secrets(unit: String, k3s_data: Option<PathBuf>) -> Option<KnownSecrets> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let read = move || drop(sender.send(read_secrets("/".as_ref(), &unit, k3s_data.as_deref())));
+    std::thread::Builder::new().spawn(read).ok()?;
+    receiver.await.ok()
 }
 
 /// The invocation id and exit status of the unit's last process that failed.
@@ -160,6 +173,14 @@ struct InvocationLog {
     warnings: Vec<String>,
     /// What the unit also logged while it last worked.
     usual_lines: String,
+}
+
+impl InvocationLog {
+    fn mask(&mut self, secrets: &KnownSecrets) {
+        for text in [&mut self.text, &mut self.usual_lines].into_iter().chain(&mut self.warnings) {
+            *text = secrets.mask_lines(text);
+        }
+    }
 }
 
 /// Reads what the unit and systemd logged during one invocation. The queries match the unit as well as the invocation,

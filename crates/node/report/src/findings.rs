@@ -135,6 +135,7 @@ mod tests {
             ..PersonaView::default()
         });
         let entries = agents.map(|(persona, _, way_back)| Observation {
+            has_only_our_words: false,
             finding: LookView { persona: persona.into(), ..LookView::default() },
             changes: Some(ChangeSummary { what: String::new(), way_back: way_back.into(), has_new_binary: false }),
             facts: Vec::new(),

@@ -15,6 +15,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
+use zeta_bft_published::own_text;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::problems::{ProblemKind, wrappers};
@@ -123,7 +124,7 @@ pub(crate) async fn query_sources(
     let systemd_policy = if local_setup.on_systemd { policy } else { None };
     let notes = persona.as_ref().and_then(|persona| WrapperNotes::read(paths, persona)).unwrap_or_default();
 
-    let details = SubjectDetails {
+    let mut details = SubjectDetails {
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &local_setup, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, systemd_policy)),
@@ -146,6 +147,13 @@ pub(crate) async fn query_sources(
         change: changes.clone().map(|ChangeSummary { what, way_back, .. }| K3sChange { what, way_back }),
         receipts,
     };
+    // The sources know only the reader's user, which several personas can share.
+    if audience == (ReportAudience::Brief { has_own_text: false }) {
+        details.notes = details.notes.without_own_text(&subject.name);
+        let of_tick = details.ticks.iter_mut().flat_map(|ticks| &mut ticks.failure).flat_map(|run| &mut run.error_line);
+        own_text::hide(&subject.name, of_tick);
+    }
+
     GatheredDetails {
         local_setup,
         details,

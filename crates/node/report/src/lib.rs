@@ -39,8 +39,11 @@ pub enum ReportAudience {
     Page {
         since_ms: Option<u64>,
     },
-    /// A brief goes to the vendors, so it gets nothing from the log of a crashed unit.
-    Brief,
+    /// A brief goes to the vendors, so it gets nothing from the log of a crashed unit. `has_own_text` says whether it
+    /// may quote the subject at all.
+    Brief {
+        has_own_text: bool,
+    },
 }
 
 impl ReportAudience {

@@ -155,7 +155,7 @@ pub(super) async fn read_crash(
             }
             Some(crash)
         }
-        ReportAudience::Brief => None,
+        ReportAudience::Brief { .. } => None,
     }
 }
 

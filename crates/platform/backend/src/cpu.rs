@@ -33,6 +33,10 @@ fn scheduler_state(stat: &Stat) -> Option<SchedulerState> {
     }
 }
 
+/// Whether a signal such as SIGSTOP has stopped the process.
+pub fn is_stopped_by_signal(pid: u32) -> bool {
+    read_thread(format!("/proc/{pid}").as_ref()).is_some_and(|(state, _)| state == 'T')
+}
 #[cfg(test)]
 mod tests {
     use super::*;

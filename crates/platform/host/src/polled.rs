@@ -12,6 +12,7 @@ use crate::{clock, files};
 use rustix::fs::XattrFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::io::{self, ErrorKind, Write as _};
 use std::marker::PhantomData;
@@ -70,14 +71,21 @@ pub struct PolledFile<T> {
     max_bytes: u64,
     owner: Option<u32>,
     mode: u32,
-    /// A user who may read the file although its mode forbids that.
-    reader: Option<u32>,
+    /// The users who may read the file although its mode forbids that.
+    readers: BTreeSet<u32>,
     content: PhantomData<T>,
 }
 
 impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     pub fn new(path: impl Into<PathBuf>, max_bytes: u64) -> Self {
-        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC_MODE, reader: None, content: PhantomData }
+        Self {
+            path: path.into(),
+            max_bytes,
+            owner: None,
+            mode: PUBLIC_MODE,
+            readers: BTreeSet::new(),
+            content: PhantomData,
+        }
     }
 
     /// Accepts the file only if `uid` owns it and no other user can write it.
@@ -92,11 +100,31 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Self { mode: PRIVATE_MODE, ..self }
     }
 
-    /// Lets only the writer's user, root and `reader_uid` read the file. This needs a file system with ACLs, such as
-    /// tmpfs.
+    /// Lets only the writer's user, root and `uids` read the file. This needs a file system with ACLs, such as tmpfs.
     #[must_use]
-    pub fn with_extra_reader(self, reader_uid: Option<u32>) -> Self {
-        Self { reader: reader_uid, ..self.private() }
+    pub fn with_extra_readers(self, uids: impl IntoIterator<Item = u32>) -> Self {
+        Self { readers: uids.into_iter().collect(), ..self.private() }
+    }
+
+    /// Writes `public`, and beside it the `whole` content for `readers`, if that differs.
+    pub fn write_with_private_copy(&self, public: &T, whole: &T, readers: Vec<u32>) -> io::Result<()>
+    where
+        T: PartialEq,
+    {
+        let copy = self.private_copy().with_extra_readers(readers);
+        if public == whole || copy.write(whole).is_err() {
+            copy.remove()?;
+        }
+        self.write(public)
+    }
+
+    /// Reads the private copy if there is one that this user may read, or else the public file.
+    pub fn read_fullest(&self) -> Result<T, PolledFileError> {
+        self.private_copy().read().or_else(|_| self.read())
+    }
+
+    fn private_copy(&self) -> Self {
+        Self { owner: self.owner, ..Self::new(self.path.with_added_extension("private"), self.max_bytes) }
     }
 
     /// Replaces the file atomically. It is not synced to disk, because it is useless after a reboot.
@@ -149,13 +177,18 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Ok(files::read_limited(file, self.max_bytes)?)
     }
 
-    /// Creates `path` with this file's mode, lets the extra reader read it, if there is one, and writes `bytes`.
+    /// Creates `path` with this file's mode, lets the extra readers read it, and writes `bytes`.
     fn write_new_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = files::create_fresh(path, self.mode)?;
         // A unit that the operator wrote may have a strict umask, and the readers are other users.
         file.set_permissions(Permissions::from_mode(self.mode))?;
-        if let Some(uid) = self.reader {
-            rustix::fs::fsetxattr(&file, "system.posix_acl_access", &acl_for_reader(uid), XattrFlags::empty())?;
+        if !self.readers.is_empty() {
+            rustix::fs::fsetxattr(
+                &file,
+                "system.posix_acl_access",
+                &acl_for_readers(&self.readers),
+                XattrFlags::empty(),
+            )?;
         }
         file.write_all(bytes)
     }
@@ -163,11 +196,12 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
 
 /// Encodes the ACL `u::rw,u:UID:r,g::-,m::r,o::-` in the format of Linux's `posix_acl_xattr.h`. An ACL is needed
 /// because a writer without privileges cannot give its file to another user's group.
-fn acl_for_reader(uid: u32) -> Vec<u8> {
+fn acl_for_readers(uids: &BTreeSet<u32>) -> Vec<u8> {
     const VERSION: u32 = 2;
     const NO_ID: u32 = u32::MAX;
-    // Each entry has a tag, permissions and an id: the owner, the reader, the group, the mask and the others.
-    let entries: [(u16, u16, u32); 5] = [(1, 6, NO_ID), (2, 4, uid), (4, 0, NO_ID), (16, 4, NO_ID), (32, 0, NO_ID)];
+    // Each entry has a tag, permissions and an id: the owner, the readers, the group, the mask and the others.
+    let readers = uids.iter().map(|uid| (2_u16, 4_u16, *uid));
+    let entries = [(1, 6, NO_ID)].into_iter().chain(readers).chain([(4, 0, NO_ID), (16, 4, NO_ID), (32, 0, NO_ID)]);
 
     let mut acl = VERSION.to_le_bytes().to_vec();
     for (tag, permissions, id) in entries {

@@ -150,6 +150,24 @@ impl CliAdapter {
         }
     }
 
+    /// Takes the prompt off the end of a preset's command line, which then reads it from standard input. `None` if this
+    /// CLI is not known to do so.
+    pub fn take_prompt(&self, argv: &mut Vec<String>) -> Option<String> {
+        if !self.question.is_without_tools {
+            return None;
+        }
+
+        let last = argv.pop()?;
+        let prompt = if self.prompt_flag.ends_with('=') {
+            last.strip_prefix(self.prompt_flag).unwrap_or(&last).to_owned()
+        } else {
+            argv.pop();
+            last
+        };
+        argv.extend(self.question.stdin_flag.map(str::to_owned));
+        Some(prompt)
+    }
+
     /// Whether this command line makes the CLI print its structured output.
     pub fn selects_json(&self, command: &[String]) -> bool {
         let words = option_words(command);

@@ -26,15 +26,17 @@ const MAX_SUBJECTS: usize = 12;
 const MAX_RECEIPTS: usize = 6;
 
 /// Collects a subject's error line, exit status and next step, as `explain` shows them. That needs the whole
-/// configuration, which this crate cannot read.
+/// configuration, which this crate cannot read. The flag says whether the subject's own text may be quoted.
 pub type EvidenceCollector =
-    fn(Paths, Arc<QuorumView>, SubjectView, Duration) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>>;
+    fn(Paths, Arc<QuorumView>, SubjectView, bool, Duration) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>>;
 
-/// Writes the brief's sections on holds, broken subjects and workloads. The subject that `incident` names comes first.
+/// Writes the sections on holds, broken subjects and workloads, for the persona `reader`. The subject that `incident` names
+/// comes first.
 pub async fn fault_sections(
     collect: EvidenceCollector,
     paths: &Paths,
     view: Option<Arc<QuorumView>>,
+    reader: &str,
     incident: Option<&str>,
 ) -> String {
     let Some(view) = view else {
@@ -43,8 +45,10 @@ pub async fn fault_sections(
             &["The warden gives no report, so health and holds are unknown.".to_owned()],
         );
     };
-    let (broken, cluster) =
-        tokio::join!(broken_subject_lines(collect, paths, incident, &view), fetch_cluster_warnings(paths, &view));
+    let (broken, cluster) = tokio::join!(
+        broken_subject_lines(collect, paths, reader, incident, &view),
+        fetch_cluster_warnings(paths, &view)
+    );
 
     let mut text =
         format_section("On hold (do not touch)", &hold_lines(&view)) + &format_section("What is broken", &broken);
@@ -65,7 +69,8 @@ pub async fn fetch_overview(paths: &Paths, timeout: Duration) -> Option<NodeOver
 }
 
 /// The section with the node's status and its list of problems, for a model that cannot run `zeta-bft status`.
-pub fn summary_section(overview: &NodeOverview) -> String {
+pub fn summary_section(overview: &NodeOverview, reader: &str) -> String {
+    let overview = overview.clone().with_own_text_of(|name| may_quote(&overview.view, reader, name));
     let view = &overview.view;
     let working = view.subjects.iter().filter(|subject| assess(view, subject).health == Health::Ok);
     let working: Vec<_> = working.map(|subject| subject.name.as_str()).collect();
@@ -85,6 +90,11 @@ pub fn summary_section(overview: &NodeOverview) -> String {
         lines.push("- More problems: see `zeta-bft status`.".to_owned());
     }
     format_section(&format!("Node {}", view.node), &lines)
+}
+
+/// Whether the brief of the persona `reader` may quote the subject `name`. It may quote only that persona and k3s.
+fn may_quote(view: &QuorumView, reader: &str, name: &str) -> bool {
+    name == reader || view.subjects.iter().any(|subject| subject.name == name && subject.kind == KindName::K3s)
 }
 
 fn problem_line(problem: &Problem) -> String {
@@ -123,6 +133,7 @@ fn hold_lines(view: &QuorumView) -> Vec<String> {
 async fn broken_subject_lines(
     collect: EvidenceCollector,
     paths: &Paths,
+    reader: &str,
     incident: Option<&str>,
     view: &Arc<QuorumView>,
 ) -> Vec<String> {
@@ -139,7 +150,8 @@ async fn broken_subject_lines(
     let limit = if incident.is_some() { INCIDENT_DETAILS_LIMIT } else { DETAILS_LIMIT };
     let mut tasks = tokio::task::JoinSet::new();
     for (index, subject) in subjects.iter().enumerate() {
-        let evidence = collect(paths.clone(), Arc::clone(view), (*subject).clone(), limit);
+        let evidence =
+            collect(paths.clone(), Arc::clone(view), (*subject).clone(), may_quote(view, reader, &subject.name), limit);
         let receipts = tokio::time::timeout(limit, fetch_repair_receipts(paths.clone(), subject.name.clone()));
         tasks.spawn(async move { (index, tokio::join!(evidence, receipts)) });
     }

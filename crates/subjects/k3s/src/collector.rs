@@ -38,6 +38,7 @@ pub(crate) mod worker;
 
 use crate::log::fatal::parse_invocation_id;
 use crate::settings::K3sSettings;
+use crate::settings::discovery::effective::read_effective_settings;
 use crate::settings::pods::PodSettings;
 use details::DetailsWatch;
 use etcd::EtcdWatch;
@@ -57,6 +58,7 @@ use worker::BlockingWorker;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::LogThrottle;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// Time between file checks. It equals the agents' sampling interval.
 pub(crate) const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,6 +89,8 @@ pub struct WatchedSubject {
     pub settings: K3sSettings,
     /// The file in which the report is published.
     pub place: PathBuf,
+    /// The users who may read it.
+    pub readers: Vec<u32>,
 }
 
 /// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
@@ -132,6 +136,7 @@ struct SubjectCollector {
     watched: WatchedSubject,
     boot: BootId,
     file_checker: BlockingWorker<FileCheck, FileFacts>,
+    secrets_reader: BlockingWorker<Box<dyn FnMut() -> KnownSecrets + Send>, KnownSecrets>,
     journal: JournalReader,
     details: DetailsWatch,
     etcd: EtcdWatch,
@@ -170,11 +175,14 @@ impl SubjectCollector {
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
         let stale_mount = StaleMountWatch::new(data_dir.clone());
+        let (unit, data) = (watched.unit.clone(), data_dir.clone());
+        let read_secrets = move || read_effective_settings("/".as_ref(), &unit, Some(&data)).secrets();
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place, pods);
         Self {
             watched,
             boot,
             file_checker: BlockingWorker::new(files),
+            secrets_reader: BlockingWorker::new(Box::new(read_secrets)),
             journal,
             details,
             etcd,
@@ -242,10 +250,10 @@ impl SubjectCollector {
             self.etcd.survey_after_exit(fatal.or(details.log.last_error.as_deref()), options).await
         };
 
-        let WatchedSubject { subject, place, .. } = &self.watched;
-        let details_result = publish_details(place, clock::now(), details);
+        let WatchedSubject { subject, place, readers, .. } = &self.watched;
+        let details_result = publish_details(place, readers, clock::now(), details);
         let facts_result =
-            publish(place, subject, self.boot, self.latest.files_checked_at, &self.latest.facts_to_publish());
+            publish(place, readers, subject, self.boot, self.latest.files_checked_at, &self.latest.facts_to_publish());
         if let Err(error) = facts_result.and(details_result)
             && let Some(unsaid) = self.publish_error_throttle.say(now)
         {
@@ -253,8 +261,17 @@ impl SubjectCollector {
         }
     }
 
+    /// Reads the secrets in k3s's configuration. If that hangs, the earlier ones stay.
+    async fn learn_secrets(&mut self) {
+        if let Some(secrets) = self.secrets_reader.run_with_timeout(self.check_timeout, |read| read()).await {
+            self.journal.secrets = secrets;
+        }
+    }
+
     /// Reads k3s's latest invocation id and its last fatal line from the journal.
     async fn query_journal(&mut self, running_invocation: Option<InvocationId>) {
+        self.learn_secrets().await;
+
         // Query the invocation ID first and the fatal log line second. In the other order, a k3s restart between the
         // queries could pair the new ID with the previous run's line.
         let latest_invocation = match running_invocation {

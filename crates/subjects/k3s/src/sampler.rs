@@ -406,6 +406,7 @@ impl K3sSampler {
                 self.dns_reading.as_ref().and_then(|reading| dns_advice::never_answered_notice(reading, has_cilium)),
             );
         }
+        warnings.extend(self.credential.absence_warning(sample, self.observer.api_target().node.as_deref()));
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
             None => undecided.push(credential::PROBES_KEY.to_owned()),
@@ -522,7 +523,15 @@ impl K3sSampler {
             .chain(self.service_monitor.describe_latest_answer())
             .chain(dns)
             .collect();
-        agent.show(sample.at, Observation { finding: finding_view(&shown, self.observer.unseen()), changes, facts });
+        agent.show(
+            sample.at,
+            Observation {
+                finding: finding_view(&shown, self.observer.unseen()),
+                changes,
+                facts,
+                has_only_our_words: false,
+            },
+        );
 
         let rule = self.decider.rule_table().is_built_in(&finding.row).then_some(finding.row.as_str());
         agent.diagnose(state.incarnation, rule, has_failed);

@@ -110,7 +110,7 @@ fn the_command_that_init_and_doctor_print_turns_the_personas_off(stage: &'static
 
 fn turning_a_persona_off_resolves_its_page(stage: &'static Stage) -> Result<(), Unavailable> {
     let pages = r#"[page]
-        command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+        command = ["/bin/sh", "-c", 'printf "%s\n" "$ZETA_BFT_PAGE_TEXT" >>/var/lib/zeta-bft-page/sent']
         command_resolved = true"#;
     let node = Node::healthy_with(stage, &Config::observing().with(pages))?;
     let sent = || node.sh("cat /var/lib/zeta-bft-page/sent").out;

@@ -71,7 +71,8 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
 }
 
 fn a_k3s_that_retries_forever_pages_with_its_error_line(stage: &'static Stage) -> Result<(), Unavailable> {
-    let pager = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n";
+    let pager =
+        "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
     let kube = Kube::with(stage, &Config::acting().with(&subject(pager)))?;
     let error = "Failed to test data store connection: this server is a not a member of the etcd cluster";
     kube.replace_by(&format!("while :; do echo 'time=\"x\" level=info msg=\"{error}\"'; sleep 1; done\n"));

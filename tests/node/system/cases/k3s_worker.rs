@@ -17,7 +17,7 @@ const UNIT: &str =
 const SNAPSHOTS: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.snapshotter.v1.overlayfs/metadata.db";
 const DATABASE: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
 const PAGER: &str = "[page]\ncommand_resolved = true\n\
-    command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $* | systemd-cat -t paged\", \"page\"]\n";
+    command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
 
 /// Boots a node whose committee watches a fake k3s worker. The worker uses the API server on the same machine.
 /// `/var/lib/kubelet` is a 200 MiB tmpfs.

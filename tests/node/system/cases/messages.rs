@@ -24,7 +24,7 @@ super::tests! {
 }
 
 const PAGE: &str = r#"[page]
-command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+command = ["/bin/sh", "-c", 'printf "%s\n" "$ZETA_BFT_PAGE_TEXT" >>/var/lib/zeta-bft-page/sent']
 command_resolved = true
 "#;
 

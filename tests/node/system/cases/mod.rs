@@ -44,6 +44,7 @@ mod restart_modes;
 mod root_rules;
 mod runbook_models;
 mod runbooks;
+mod safe_defaults;
 mod secrets;
 mod self_damage;
 mod shapes;
@@ -95,6 +96,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         probes::TESTS,
         messages::TESTS,
         exhaustion::TESTS,
+        safe_defaults::TESTS,
         secrets::TESTS,
         full_disk::TESTS,
         full_run::TESTS,

@@ -20,7 +20,7 @@ super::tests! {
 const SETTINGS: &str = r#"[policy]
 page_interval = "20s"
 [page]
-command = ["/bin/sh", "-c", 'printf "%s %s\n" "$ZETA_BFT_PAGE_CAUSE" "$0" >>/var/lib/zeta-bft-page/sent']
+command = ["/bin/sh", "-c", 'printf "%s %s\n" "$ZETA_BFT_PAGE_CAUSE" "$ZETA_BFT_PAGE_TEXT" >>/var/lib/zeta-bft-page/sent']
 command_resolved = true
 "#;
 const WAIT: Duration = Duration::from_secs(20);

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(400);
 const PAGES: &str = "cat /var/lib/zeta-bft-page/sent";
 const CONFIG: &str = r#"
 mode = "act"
-page.command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+page.command = ["/bin/sh", "-c", 'printf "%s\n" "$ZETA_BFT_PAGE_TEXT" >>/var/lib/zeta-bft-page/sent']
 [personas]
 otto = { model = "claude-sonnet-4-5", limits.cost_usd_per_day = 1.0 }
 lior = { model = "gemini-2.5-flash", permissions = "full" }

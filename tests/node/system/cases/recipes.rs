@@ -10,7 +10,7 @@ super::tests! {
     the_manuals_recipes_work_as_pasted_and_pages_quote_the_first_error,
 }
 
-const PACKAGES: &str = "postgresql mariadb-server hitch nginx openssh-server openssl restic curl iproute2";
+const PACKAGES: &str = "postgresql mariadb-server hitch nginx openssh-server openssl redis-server restic curl iproute2";
 
 fn the_manuals_recipes_work_as_pasted_and_pages_quote_the_first_error(
     stage: &'static Stage,

@@ -21,7 +21,7 @@ super::tests! {
 const TIMEOUT: Duration = Duration::from_secs(420);
 const CONFIG: &str = r#"
 mode = "act"
-page.command = ["/bin/sh", "-c", "echo \"$*\" | systemd-cat -t paged", "page"]
+page.command = ["/bin/sh", "-c", "echo \"$ZETA_BFT_PAGE_TEXT\" | systemd-cat -t paged", "page"]
 page.command_resolved = true
 [personas]
 otto = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_retry_max = "3s" }

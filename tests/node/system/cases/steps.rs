@@ -63,7 +63,7 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     // Use a page command that logs its own user name.
-    let page = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $(id -un) $* | systemd-cat -t paged\", \"page\"]\n";
+    let page = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $(id -un) $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
     let error = "listen tcp :8997: bind: address already in use, token=hunter2hunter2";
     let unit = &format!("[Service]\nExecStart=/bin/sh -c 'echo {error}; sleep 1; exit 3'\n");
     let rival = "[Service]\nDynamicUser=yes\nExecStart=/usr/bin/systemd-socket-activate -l 8997 /bin/true\n";
@@ -112,7 +112,8 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
 }
 
 fn a_sent_page_leaves_no_file_behind(stage: &'static Stage) -> Result<(), Unavailable> {
-    let page = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n";
+    let page =
+        "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
     let mut config = Config::drilling().with(page);
     // Configure three subjects to get three pages, because a subject pages only once an hour for the same cause.
     let names = ["one", "two", "three"];

@@ -14,7 +14,7 @@ super::tests! {
 }
 
 const PAGES: &str = r#"[page]
-command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+command = ["/bin/sh", "-c", 'printf "%s\n" "$ZETA_BFT_PAGE_TEXT" >>/var/lib/zeta-bft-page/sent']
 command_resolved = true
 "#;
 /// Three times as long as a problem must be over before it is resolved.

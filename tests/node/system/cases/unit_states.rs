@@ -14,7 +14,7 @@ const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 const JAVA: &str = "[Service]\nExecStart=/bin/sh -c 'trap \"exit 143\" TERM; sleep infinity & wait'\n";
 /// systemd's default is five starts in 10 s, which a loaded host may not reach.
 const LIMIT: &str = "[Unit]\nStartLimitIntervalSec=10min\n";
-const PAGE: &str = "[page]\ncommand = ['/bin/sh', '-c', 'echo $* | systemd-cat -t paged', 'page']\n";
+const PAGE: &str = "[page]\ncommand = ['/bin/sh', '-c', 'echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged', 'page']\n";
 
 fn a_start_limit_a_stuck_stop_an_elapsed_timer_and_late_crashes_are_read_correctly(
     stage: &'static Stage,

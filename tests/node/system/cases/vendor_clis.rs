@@ -30,7 +30,7 @@ fn node(stage: &'static Stage) -> Result<Node, Unavailable> {
     let machine = stage.with_committee_under(&[&layer])?;
 
     let mut config = "mode = \"act\"\n[policy.drill]\nenabled = true\n[page]\n\
-                      command = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n"
+                      command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n"
         .to_owned();
     for (persona, cli, arguments) in CLIS {
         // Without a network, codex retries until its limit. The others must not reach theirs, even on a busy host.

@@ -34,7 +34,7 @@ fn a_config_typo_pages_once_while_ticks_and_repairs_continue() {
     // Make a valid edit without `apply`. Pages use the new setting at once, and must keep using it after a later
     // invalid edit.
     let page = format!(
-        "[page]\ncommand_resolved = true\ncommand = ['/bin/sh', '-c', 'echo \"$ZETA_BFT_PAGE_STATUS $*\" >>{pages}', 'page']\n"
+        "[page]\ncommand_resolved = true\ncommand = ['/bin/sh', '-c', 'echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_TEXT\" >>{pages}', 'page']\n"
     );
     fs::write(node.file("etc/conf.d/page.toml"), page).unwrap();
     node.wait_until(PATIENCE, "the edit is saved", || {

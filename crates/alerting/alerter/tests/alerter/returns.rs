@@ -41,7 +41,7 @@ fn a_skipped_run_ends_the_page_of_a_job_that_failed_again() {
     let mut bench = Bench::new();
     assert_eq!(bench.runs_job("F.F.").run(HOUR).open.len(), 1);
 
-    let skipped = UnitContext { is_job: true, is_skipped: true, ..UnitContext::default() };
+    let skipped = UnitContext { is_job: true, skipped_at: Some(Timestamp::ZERO), ..UnitContext::default() };
     bench.with("db", |db| db.runs.update_from_context(&skipped));
     assert_eq!(bench.run(60).open.len(), 0);
 }

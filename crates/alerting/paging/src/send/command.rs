@@ -20,10 +20,12 @@ pub(super) async fn run(
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
     let (program, args) = settings.argv.split_first().ok_or("the page command is empty")?;
-    let text = notice.full_text();
+    // Every local user can read a process's arguments, so this one quotes nothing.
+    let Notice { topic, .. } = notice;
+    let summary = format!("{}: {}: {} ({})", origin.node, topic.subject_or_node(), topic.cause, notice.status());
     let mut command = Command::new(program);
-    command.args(args).arg(&text).stdin(Stdio::null());
-    command.env("ZETA_BFT_PAGE_TEXT", text);
+    command.args(args).arg(summary).stdin(Stdio::null());
+    command.env("ZETA_BFT_PAGE_TEXT", notice.full_text());
     command.env("ZETA_BFT_PAGE_CAUSE", &notice.topic.cause);
     command.env("ZETA_BFT_PAGE_SUBJECT", notice.topic.subject_or_node());
     command.env("ZETA_BFT_PAGE_NODE", origin.node);

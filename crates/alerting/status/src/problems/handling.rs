@@ -35,7 +35,7 @@ impl Problem {
     pub fn page_cause(&self) -> Option<PageCause> {
         let degrades_node = self.severity > Severity::Notice;
         let cause = match self.kind {
-            ProblemKind::Configuration => Some(PageCause::ConfigInvalid),
+            ProblemKind::Configuration | ProblemKind::RolloutFailed => Some(PageCause::ConfigInvalid),
             ProblemKind::ExecutorDown => Some(PageCause::ExecutorDown),
             ProblemKind::CollectorDown => Some(PageCause::CollectorDown),
             ProblemKind::WardenDown => Some(PageCause::WardenDown),
@@ -49,7 +49,7 @@ impl Problem {
             ProblemKind::Stalled => Some(PageCause::Stalled),
             ProblemKind::CrashesOften => Some(PageCause::CrashesOften),
             ProblemKind::TooSlow => Some(PageCause::TooSlow),
-            ProblemKind::CheckFails => degrades_node.then_some(PageCause::CheckFails),
+            ProblemKind::CheckFails | ProblemKind::Unchecked => degrades_node.then_some(PageCause::CheckFails),
             ProblemKind::Credential => degrades_node.then_some(PageCause::Credential),
             ProblemKind::K3sConfig => degrades_node.then_some(PageCause::K3sConfig),
             ProblemKind::Disk => degrades_node.then_some(PageCause::DiskFull),
@@ -65,11 +65,7 @@ impl Problem {
             | ProblemKind::UncleanBoot => self.cause,
             ProblemKind::DiskLow | ProblemKind::DiskReadOnly | ProblemKind::UnitFailed => self.cause,
             // The operator has caused these.
-            ProblemKind::Hold
-            | ProblemKind::Unapplied
-            | ProblemKind::RolloutFailed
-            | ProblemKind::OldVersion
-            | ProblemKind::Unchecked => None,
+            ProblemKind::Hold | ProblemKind::Unapplied | ProblemKind::OldVersion => None,
             ProblemKind::Acknowledged => None,
             // The alerter has a subject's health from the protocol core.
             ProblemKind::Failing

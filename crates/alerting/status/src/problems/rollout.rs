@@ -12,5 +12,9 @@ pub(super) fn failed_rollout_problem(node: &SurveyedNode) -> Option<Problem> {
     let reason = read_failure()?;
     let text = "the rollout after the last switch failed, so some units may still run as before";
     let problem = Problem::new(ProblemKind::RolloutFailed, Severity::Warning, text, RESUME);
-    Some(Problem { error: Some(reason).filter(|reason| !reason.is_empty()), ..problem })
+    Some(Problem {
+        key: Some("rollout".to_owned()),
+        error: Some(reason).filter(|reason| !reason.is_empty()),
+        ..problem
+    })
 }

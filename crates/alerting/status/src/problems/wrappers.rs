@@ -18,7 +18,6 @@ use zeta_bft_published::wrapper_notes::{
 };
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
-use zeta_bft_untrusted as untrusted;
 
 const NO_ACTION: &str = "No action is needed.";
 const RUN_THE_CALL: &str = "Run that call as the persona's user, and fix what it reports.";
@@ -54,9 +53,11 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
             current_platform().persona_table_name(name),
             current_platform().apply_config_advice()
         );
-        // Quote the error, because the persona can write it and it becomes the headline of a page.
-        let text = format!("{name} reports: {}", untrusted::safe_quote(error));
-        Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
+        let text = format!("{name}'s `when` or `progress` command fails");
+        Problem {
+            error: Some(error.clone()),
+            ..Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
+        }
     });
     let table = current_platform().persona_table_name(name);
     let idle = notes.idle.map(|idle| {
@@ -120,10 +121,11 @@ fn silent_cli_problem(name: &PersonaId) -> Problem {
 }
 
 fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
-    let text = format!("{name} runs without some of its rules: {}", untrusted::safe_quote(error));
+    let text = format!("{name} runs without some of its rules");
     let next_step = "Correct that file. Until then, the commands that it denies can run.";
     Problem {
         key: Some("unloaded".to_owned()),
+        error: Some(error.to_owned()),
         ..Problem::new(ProblemKind::SettingsDamaged, Severity::Warning, text, next_step)
     }
 }
@@ -149,9 +151,8 @@ fn raise_limits_advice(table: &str) -> String {
 }
 
 fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
-    let call = untrusted::safe_quote(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
-        let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
+        let text = format!("{name} does no work, because its `permissions` allow none of its tool calls");
         let raise =
             format!("Set permissions = \"edit\" or \"full\" in {}", current_platform().persona_table_name(name));
         (
@@ -162,13 +163,13 @@ fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
             ),
         )
     } else {
-        let text = format!("{name} answers, but none of its tool calls succeeds: {call}");
+        let text = format!("{name} answers, but none of its tool calls succeeds");
         (text, RUN_THE_CALL.to_owned())
     };
 
     let problem =
         Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_start(Some(calls.since_ms));
-    Problem { key: Some("calls".to_owned()), ..problem }
+    Problem { key: Some("calls".to_owned()), error: Some(calls.call.clone()), ..problem }
 }
 
 /// The problem that a note on a persona's settings describes. `uid` is the persona's user, or `None` under `up`.

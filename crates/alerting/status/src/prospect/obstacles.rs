@@ -120,6 +120,10 @@ fn restraint_prospect(context: SubjectContext<'_>, restraint: &Restraint, exit: 
             format!("it {fault}, and a restart would also start {other}, which is down and held"),
             format!("When the work is done, start {other} and release its hold. The repair then follows."),
         ),
+        Restraint::RestartsHeld(other) => explain_fault(
+            format!("it {fault}, and a restart would also restart {other}, which is held"),
+            format!("When the work is done, run `zeta-bft release {other}`. The repair then follows."),
+        ),
         Restraint::WouldStop(other) => explain_fault(
             format!("it {fault}, and is not restarted because that would stop {other} (Conflicts=)"),
             format!("Decide which of the two should run. To switch, run `systemctl start {unit}`."),
@@ -197,6 +201,13 @@ fn left_down_prospect(
         DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (
             "it exited without an error, although its unit was not stopped, or its failure was reset".to_owned(),
             format!("See `journalctl -u {unit}`. {start_or_stop}"),
+        ),
+        DownCause::Disabled => (
+            "it has crashed, and is not restarted because its unit is disabled".to_owned(),
+            format!(
+                "See `journalctl -u {unit}`. To guard it again, run `systemctl enable --now {unit}`. If it should stay down, \
+                 run `systemctl stop {unit}`."
+            ),
         ),
         DownCause::Signal(signal) => {
             (format!("signal {signal} ended it, although its unit was not stopped"), start_or_stop)

@@ -62,12 +62,10 @@ fn a_problem_keeps_its_start_time_until_it_ends() {
 }
 
 #[test]
-fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
+fn the_problem_list_round_trips() {
     let sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
     let received = NodeOverview::decode(sent.clone().encode());
     assert_eq!((&received.view, &received.problems), (&sent.view, &sent.problems));
-    let older = NodeOverview::decode(sent.view.clone());
-    assert_eq!((kinds(&older), &older.problems[0].text), (vec![ProblemKind::Other], &sent.problems[0].text));
     assert_eq!(serde_json::from_str::<ProblemKind>("\"FromANewerWarden\"").unwrap(), ProblemKind::Other);
 }
 

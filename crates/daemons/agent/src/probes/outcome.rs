@@ -25,6 +25,8 @@ pub(super) enum ProbeFailure {
     Unavailable,
     /// A command failed without waiting, which it does for a dead service and for a busy one.
     Unclear,
+    /// [`Self::Dead`] or [`Self::Unclear`], with no pass since a reload, which may have moved the service to another port.
+    AfterReload,
     /// Silence while the service could not run.
     Starved,
 }
@@ -34,14 +36,25 @@ impl ProbeOutcome {
         Self::Failed(ProbeFailure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
     }
 
+    /// The outcome as it counts if the probe has not passed since a reload.
+    pub(super) fn after_reload(self) -> Self {
+        match self {
+            Self::Failed(ProbeFailure::Dead | ProbeFailure::Unclear, error) => {
+                Self::Failed(ProbeFailure::AfterReload, error)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Corrects a failure by what the kernel shows of the service's processes. If they are stopped, the service is
     /// dead. If they are stuck or kept from running, its silence is starvation and not its own fault.
     pub(super) fn corrected_by(self, processes: ProcessCondition) -> Self {
         let starved = |error: String, why: &str| Self::Failed(ProbeFailure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
-            (Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent, error), ProcessCondition::Stopped) => {
-                Self::Failed(ProbeFailure::Dead, error)
-            }
+            (
+                Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent | ProbeFailure::AfterReload, error),
+                ProcessCondition::Stopped,
+            ) => Self::Failed(ProbeFailure::Dead, error),
             (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Stuck) => {
                 starved(error, "the service is stuck on a disk or mount")
             }

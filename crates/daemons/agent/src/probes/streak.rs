@@ -37,6 +37,8 @@ pub(super) enum ProbeStatus {
     Starved,
     /// The failure threshold is reached, but the probe has never passed, so it may be misconfigured.
     NeverPassed,
+    /// The failure threshold is reached, but the probe has not passed since a reload, so it may be out of date.
+    NotSinceReload,
     Unable,
 }
 
@@ -91,7 +93,9 @@ impl FailureStreak {
         self.silent_since = match outcome {
             ProbeOutcome::Failed(ProbeFailure::Silent | ProbeFailure::Starved, _) => self.silent_since.or(Some(began)),
             ProbeOutcome::Passed | ProbeOutcome::Failed(ProbeFailure::Unavailable | ProbeFailure::Unclear, _) => None,
-            ProbeOutcome::Failed(ProbeFailure::Dead, _) | ProbeOutcome::Unable(_) => self.silent_since,
+            ProbeOutcome::Failed(ProbeFailure::Dead | ProbeFailure::AfterReload, _) | ProbeOutcome::Unable(_) => {
+                self.silent_since
+            }
         };
 
         let status = match (outcome, excused) {
@@ -112,6 +116,7 @@ impl FailureStreak {
     fn count_failure(&mut self, began: Timestamp, failure: ProbeFailure, probe: &Probe) -> ProbeStatus {
         let excuse = match failure {
             ProbeFailure::Starved => Some(ProbeStatus::Starved),
+            ProbeFailure::AfterReload => Some(ProbeStatus::NotSinceReload),
             ProbeFailure::Dead | ProbeFailure::Silent => None,
             ProbeFailure::Unavailable | ProbeFailure::Unclear if self.rules.restarts_on_error => None,
             ProbeFailure::Unavailable => Some(ProbeStatus::Unavailable),
@@ -155,7 +160,9 @@ impl ProbeStatus {
             Self::JobPending | Self::Failing(_) | Self::Silent(_) => {
                 (Verdict::Unknown, Some(FaultClass::Unknown), Reason::ProbeFailed)
             }
-            Self::NeverPassed => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::WantsHuman),
+            Self::NeverPassed | Self::NotSinceReload => {
+                (Verdict::Unknown, Some(FaultClass::Unknown), Reason::WantsHuman)
+            }
             Self::Unable => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::CannotSee),
         }
     }
@@ -168,7 +175,7 @@ impl ProbeStatus {
             Self::JobPending | Self::Failing(_) | Self::Silent(_) => "failing",
             Self::Broken | Self::Unavailable | Self::Unclear => "broken",
             Self::Starved => "starved",
-            Self::NeverPassed => "never-passed",
+            Self::NeverPassed | Self::NotSinceReload => "never-passed",
             Self::Unable => "cannot-run",
         }
     }
@@ -197,6 +204,11 @@ impl ProbeStatus {
             Self::Starved => "The probe times out while the service's processes cannot run.".into(),
             Self::NeverPassed => {
                 "The probe has never passed, so it causes no restart. Check the probe and the service.".into()
+            }
+            Self::NotSinceReload => {
+                "The probe has not passed since a reload, so it causes no restart. If the service has \
+                moved to another port, run `zeta-bft guard` with a new probe."
+                    .into()
             }
             Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),
         }

@@ -1,7 +1,9 @@
-//! Publishes a warning for each unit whose probe cannot run.
+//! Publishes a warning for each unit whose probe cannot run, or whose job is no longer run.
 
 use super::ProbeResults;
+use super::skipped_jobs::SkipWatch;
 use super::streak::ProbeStatus;
+use crate::units::KnownUnits;
 use std::time::Duration;
 use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
@@ -12,13 +14,24 @@ use zeta_bft_settings::platform::current_platform;
 
 const POLL: Duration = Duration::from_secs(5);
 
-/// Keeps `board` up to date for the units in `subjects`. Never returns.
-pub(crate) async fn keep_published(board: WarningBoard, subjects: Vec<SubjectName>, results: ProbeResults) {
+/// Keeps `board` up to date for the units of `watches`. Never returns.
+pub(crate) async fn keep_published(
+    board: WarningBoard,
+    mut watches: Vec<SkipWatch>,
+    units: KnownUnits,
+    results: ProbeResults,
+) {
     loop {
         // Wait first, so that a restarted agent does not end a warning before it has probed.
         tokio::time::sleep(POLL).await;
 
-        let warnings = subjects.iter().filter_map(|subject| cannot_run_warning(subject, &results));
+        let now_ms = clock::unix_ms();
+        for save in watches.iter_mut().filter_map(|watch| watch.observe(&units.context(&watch.subject), now_ms)) {
+            tokio::task::spawn_blocking(|| save().inspect_err(|error| warn!(%error, "cannot record a job's turn")));
+        }
+
+        let warnings =
+            watches.iter().filter_map(|watch| cannot_run_warning(&watch.subject, &results).or(watch.warning(now_ms)));
         board.set(PageCause::CheckFails, Some(warnings.collect()));
         if let Some(write) = board.take_pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));

@@ -17,6 +17,7 @@ use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_posts::{diagnoses, layout};
+use zeta_bft_published::own_text;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
@@ -119,7 +120,7 @@ fn problem_json(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, no
 }
 
 /// Rebuilds a running persona's problem with the details that its wrapper publishes. `None` for any other problem. Any
-/// local user can read the page, so nothing is taken from a unit's log.
+/// local user can read the page, so it has no subject's own text.
 fn with_wrapper_details(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Option<Problem> {
     let NodeOverview { view, problems, .. } = &data.overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
@@ -129,8 +130,11 @@ fn with_wrapper_details(data: &StatusPageData, setup: &LocalSetup, problem: &Pro
     }
 
     let notes = PersonaId::new(&subject.name).ok().and_then(|persona| WrapperNotes::read(&data.paths, &persona));
-    let notes = notes.unwrap_or_default();
-    let failure = ticks.error_line.clone().map(|line| RunDetails { error_line: Some(line), ..RunDetails::default() });
+    let notes = notes.unwrap_or_default().without_own_text(&subject.name);
+    let failure = ticks
+        .error_line
+        .is_some()
+        .then(|| RunDetails { error_line: Some(own_text::hidden(&subject.name)), ..RunDetails::default() });
     let details = SubjectDetails {
         ticks: Some(details::TickDetails { failure, ..details::TickDetails::default() }),
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),

@@ -92,6 +92,8 @@ impl StatusSources {
             }
         };
 
+        // Every local user can read the page.
+        let overview = overview.with_own_text_of(|_| false);
         let policy = Arc::clone(&self.inspector.policy);
         let agent = self.inspector.me.clone();
         let ticks = self.ticks.snapshot();

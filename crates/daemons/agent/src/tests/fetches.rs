@@ -51,7 +51,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
     let (sender, mut receiver) = mailbox::event_channel();
     let (units, known) = KnownUnitsWriter::new();
     for peer in ["lior", "otto"] {
-        units.set(SubjectName::agent(&persona(peer)), Some(running()), Vec::new());
+        units.set(SubjectName::agent(&persona(peer)), Some(running()), Default::default());
     }
     let personas: Vec<_> = PERSONAS.map(persona).into();
     let gossip = Arc::new(AgentContext {

@@ -18,6 +18,7 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
     let node = Node::new();
     let (sender, mut receiver) = mailbox::event_channel();
     let inspector = AgentInspector {
+        readers: Default::default(),
         me: persona("vera"),
         roster: Arc::clone(&node.roster),
         policy: Arc::clone(&node.settings.policy),

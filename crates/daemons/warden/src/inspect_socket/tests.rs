@@ -27,7 +27,7 @@ fn socket() -> (InspectSocket, Inbox) {
     let roster = Arc::new(roster());
     let policy = Arc::new(policy);
     let committee = Committee { roster, policy, isolation: false, disk_trouble: false };
-    (InspectSocket::new(committee, mailbox), inbox)
+    (InspectSocket::new(committee, mailbox, OwnTextReaders::default()), inbox)
 }
 
 fn receipts(last: u64) -> Receipts {

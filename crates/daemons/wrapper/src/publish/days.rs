@@ -59,7 +59,7 @@ fn published_file(wrapper: &WrapperConfig) -> PolledFile<PersonaDays> {
         ServiceManager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
         ServiceManager::Up => None,
     };
-    persona_days::day_file(&wrapper.paths, &wrapper.persona).with_extra_reader(reader)
+    persona_days::day_file(&wrapper.paths, &wrapper.persona).with_extra_readers(reader)
 }
 
 fn stored_path(wrapper: &WrapperConfig) -> PathBuf {

@@ -11,12 +11,15 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use zeta_bft_core::protocol::markers::{CliReport as _, CliSuspicion};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::{ProcessEnd, TickClassification};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{FailureWeight, TickVerdict};
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1::wrapper_service_server::WrapperService;
 use zeta_bft_net::v1::{PingRequest, PingResponse, TicksRequest, TicksResponse};
+use zeta_bft_published::own_text::{self, OwnTextReaders};
 use zeta_bft_untrusted as untrusted;
 
 /// The state of the ticks: written by the tick loop, read by the service.
@@ -24,6 +27,8 @@ use zeta_bft_untrusted as untrusted;
 pub(crate) struct TickProgress {
     reported: Arc<Mutex<ReportedState>>,
     pub metrics: WrapperMetrics,
+    /// The persona, and those who may read its error line.
+    error_readers: Arc<(PersonaId, OwnTextReaders)>,
 }
 
 #[derive(Debug, Default)]
@@ -38,9 +43,15 @@ struct ReportedState {
 }
 
 impl TickProgress {
-    pub(crate) fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
+    pub(crate) fn new(
+        interval: Duration,
+        metrics: WrapperMetrics,
+        persona: PersonaId,
+        readers: OwnTextReaders,
+    ) -> Self {
         let state = TickState { interval, ..TickState::default() };
-        Self { reported: Arc::new(Mutex::new(ReportedState { state, ..ReportedState::default() })), metrics }
+        let reported = Arc::new(Mutex::new(ReportedState { state, ..ReportedState::default() }));
+        Self { reported, metrics, error_readers: Arc::new((persona, readers)) }
     }
 
     fn lock_state(&self) -> std::sync::MutexGuard<'_, ReportedState> {
@@ -190,10 +201,16 @@ impl WrapperService for TickProgress {
         Ok(Response::new(Box::pin(request.into_inner().map(move |ping| ping.map(&answer)))))
     }
 
-    async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
+    async fn ticks(&self, request: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
         let reported = self.lock_state();
+        let mut error_line = reported.error_line.clone();
+        let (persona, readers) = &*self.error_readers;
+        if !calling_process(&request).is_ok_and(|caller| readers.reads_all(caller.uid)) {
+            own_text::hide(persona.as_str(), &mut error_line);
+        }
+
         Ok(Response::new(TicksResponse {
-            error_line: reported.error_line.clone(),
+            error_line,
             failing_since_ms: reported.failing_since_ms,
             ..TicksResponse::from(&reported.state)
         }))
@@ -203,7 +220,11 @@ impl WrapperService for TickProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_core::protocol::types::PersonaId;
+
+    fn new_progress() -> TickProgress {
+        let otto = PersonaId::new("otto").unwrap();
+        TickProgress::new(Duration::from_secs(1), WrapperMetrics::new(&otto), otto, OwnTextReaders::default())
+    }
 
     fn ended(fault: Option<FaultClass>) -> TickEnd {
         TickEnd {
@@ -220,7 +241,7 @@ mod tests {
 
     #[test]
     fn the_wait_before_the_first_tick_is_part_of_that_tick() {
-        let progress = TickProgress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        let progress = new_progress();
         assert_eq!([1, 2].map(|at| progress.begin_tick(Timestamp::from_nanos(at))), [1, 1]);
 
         progress.end_idle(Timestamp::from_nanos(3));
@@ -229,7 +250,7 @@ mod tests {
 
     #[test]
     fn only_consecutive_broken_ticks_are_counted() {
-        let progress = TickProgress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        let progress = new_progress();
         let row: Vec<_> = [Some(FaultClass::Broken), Some(FaultClass::Broken), None, Some(FaultClass::Broken)]
             .into_iter()
             .chain([Some(FaultClass::Environment)])

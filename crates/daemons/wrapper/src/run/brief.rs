@@ -2,6 +2,8 @@
 
 use crate::WrapperConfig;
 use crate::job::TickJob;
+use crate::process::memory_file;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -49,7 +51,8 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&NodeOverv
     }
     let Some(prompt) = job.argv.last_mut() else { return };
 
-    let mut summary = overview.map(node_brief::summary_section).unwrap_or_default();
+    let mut summary =
+        overview.map(|overview| node_brief::summary_section(overview, job.persona.as_str())).unwrap_or_default();
     if is_first_tick && overview.is_none_or(is_starting) {
         summary += STARTING_NOTICE;
     }
@@ -65,17 +68,28 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&NodeOverv
     zeta_bft_harness::brief::append_to_prompt(prompt, &brief);
 }
 
+/// Moves a prompt with a brief from `argv`, which every local user can read, to the standard input that is returned.
+pub(super) fn move_to_stdin(job: &TickJob, argv: &mut Vec<String>) -> Stdio {
+    let Some(cli) = job.harness.filter(|_| job.reporting.brief && job.is_preset) else { return Stdio::null() };
+    let Some(prompt) = cli.adapter().take_prompt(argv) else { return Stdio::null() };
+
+    // Without its prompt the CLI fails, and so does the tick.
+    let file = memory_file(&prompt).inspect_err(|error| tracing::warn!(%error, "cannot pass the prompt"));
+    file.map_or_else(|_| Stdio::null(), Stdio::from)
+}
+
 /// Writes the part of the brief that details the node's faults. It runs on a detached thread, because the evidence
 /// comes from files, and a slow disk must delay no ping.
 async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&NodeOverview>) -> Option<String> {
     let evidence = wrapper.brief_evidence?;
     let paths = wrapper.paths.clone();
+    let reader = wrapper.persona.clone();
     let view = overview.map(|overview| Arc::new(overview.view.clone()));
 
     let (sender, receiver) = oneshot::channel();
     let collect = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        sender.send(runtime.block_on(node_brief::fault_sections(evidence, &paths, view, None))).ok()
+        sender.send(runtime.block_on(node_brief::fault_sections(evidence, &paths, view, reader.as_str(), None))).ok()
     };
     std::thread::Builder::new().name("brief".into()).spawn(collect).ok()?;
     tokio::time::timeout(TIMEOUT, receiver).await.ok()?.ok()

@@ -3,6 +3,7 @@
 //! A file is removed only if its name holds the id of the session that the run started, or the random name of a
 //! question's directory, and if the file is not older than the run.
 
+use super::brief;
 use crate::job::TickJob;
 use crate::process::program::ProgramFile;
 use crate::process::{CommandRun, RunPurpose, TickWatches, TimeLimits};
@@ -36,20 +37,25 @@ pub(crate) async fn run_tick(
 ) -> Option<CommandRun> {
     let command = &job.argv;
     let runner = job.runner();
+    let run_once = |mut argv: Vec<String>| {
+        let stdin = brief::move_to_stdin(job, &mut argv);
+        let runner = &runner;
+        async move { runner.run_command(RunPurpose::Tick { watches, stdin }, &argv, limits, classifier.capture()).await }
+    };
+
     let direct = find_direct_cli(&job.wrapper.settings, job.harness, command).await;
     let (Some(DirectCli { cli, keeps_sessions }), Some(new_id)) = (direct, random_uuid()) else {
-        return runner.run_command(RunPurpose::Tick(watches), command, limits, classifier.capture()).await;
+        return run_once(command.clone()).await;
     };
 
     let session = SessionCleanup::begin(cli);
     let mut flags = if keeps_sessions { Vec::new() } else { sessions::no_storage_flags(cli, command, &new_id) };
     flags.extend(rule_errors::addable_hook_flag(cli, command).map(str::to_owned));
-    let argv = sessions::insert_flags(cli, command, &flags);
-    let mut run = runner.run_command(RunPurpose::Tick(watches), &argv, limits, classifier.capture()).await?;
+    let mut run = run_once(sessions::insert_flags(cli, command, &flags)).await?;
 
     if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run_command(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
+        run = run_once(command.clone()).await?;
     } else if cli.adapter().sessions.flag_leaves_no_files {
         // The flags have kept the CLI from storing a session. Skip the search for its files, which can be slow.
         return Some(run);

@@ -45,7 +45,7 @@ pub(super) async fn compose(
         text += &format_section("Your memory", &lines);
     }
 
-    text += &fault_sections(config.evidence, &config.paths, view, claim.incident.as_deref()).await;
+    text += &fault_sections(config.evidence, &config.paths, view, &claim.persona, claim.incident.as_deref()).await;
     text.truncate(text.floor_char_boundary(MAX_BYTES));
     text
 }

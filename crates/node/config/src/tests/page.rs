@@ -43,7 +43,7 @@ fn errors_about_an_invalid_page_table_do_not_leak_secret_urls() {
         ("discord = 'https://a/hunter2'", "put the URL in keys/page-discord-url"),
         ("telegram = 'https://a/hunter2'", "put the URL in keys/page-telegram-url"),
         ("pagerduty = 'hunter2'", "must start with http://"),
-        ("webhook = 'secret'\nheartbeat_interval = '1m'", "needs a `heartbeat`"),
+        ("webhook = 'secret'\nheartbeat_interval = '2m'", "needs a `heartbeat`"),
         ("heartbeat = 'secret'\nheartbeat_interval = '0s'", "out of range"),
         ("webhook = ''", "page.toml:2: the `webhook` URL is not valid"),
         ("webhook = 'https://a/hunter2 x'", "is not valid"),

@@ -1,9 +1,7 @@
 //! Tests the repair steps that run as a chosen user: `rollback`, and `run` with a `user`.
 
-use super::{GOOD, complaint, paths, with};
-use crate::{default_node_toml, parse};
-use zeta_bft_core::protocol::types::{ClusterId, NodeId};
-use zeta_bft_policy::steps::has_rollback;
+use super::{complaint, paths, with};
+use crate::parse;
 
 #[test]
 fn changing_the_user_of_a_repair_step_changes_the_policy_digest() {
@@ -14,16 +12,6 @@ fn changing_the_user_of_a_repair_step_changes_the_policy_digest() {
     assert_eq!(digest(""), digest("user = 'root'"));
     assert_eq!(digest("user = 'otto'"), digest("user = 'persona'"));
     assert_ne!(digest(""), digest("user = 'persona'"));
-}
-
-#[test]
-fn init_writes_a_rollback_step_but_the_default_ladder_has_none() {
-    let with_rollback = |text: &str| {
-        let policy = parse(text, "node.toml", &paths()).unwrap().policy;
-        policy.subjects.values().filter(|subject| has_rollback(&subject.ladder)).count()
-    };
-    assert_eq!(with_rollback(GOOD), 0);
-    assert_eq!(with_rollback(&default_node_toml(&ClusterId::new("c").unwrap(), &NodeId::new("n").unwrap())), 3);
 }
 
 #[test]

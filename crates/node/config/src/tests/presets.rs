@@ -63,9 +63,9 @@ fn contradictory_and_malformed_keys_are_errors() {
         ("model = 'a'\nextra_args = ['--model=b']", "repeats `--model`"),
         ("blocked_retry_max = '0s'", "out of range"),
         ("settings_files = ['~/cli.json']", "must be an absolute path"),
-        ("settings_files = ['/opt/cli.json']", "has no `rollback` step"),
+        ("settings_files = ['/opt/cli.json']\nladder = [{ action = 'page' }]", "has no `rollback` step"),
         ("install_paths = ['cli']", "must be an absolute path"),
-        ("install_paths = ['/opt/cli']", "has no `rollback` step"),
+        ("install_paths = ['/opt/cli']\nladder = [{ action = 'page' }]", "has no `rollback` step"),
     ] {
         let error = otto(&["harness = 'claude'", keys]).unwrap_err();
         assert!(error.starts_with("2.toml:") && error.contains(expected), "{keys}: {error}");

@@ -10,7 +10,8 @@ const ALL: &[&str] = &["lior", "otto", "vera"];
 
 fn settings(base: &str, edit: &str) -> Settings {
     let names = [NODE_USERS, &["zeta-riven", "zeta-bft-riven", "shop", zeta_bft_posts::layout::USER]].concat();
-    let files = [("node.toml", GOOD), ("base.toml", base), ("edit.toml", edit)];
+    let without_rollback = GOOD.replace("command = [\"", "command = [\"run-");
+    let files = [("node.toml", without_rollback.as_str()), ("base.toml", base), ("edit.toml", edit)];
     parse_files(&files, &Paths::system(), &users(&names)).unwrap_or_else(|error| panic!("{error}"))
 }
 

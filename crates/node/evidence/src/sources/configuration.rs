@@ -1,15 +1,11 @@
 //! A service's effective configuration. Every key is named, but only allow-listed keys show their values.
 
-use super::files;
 use std::path::{Path, PathBuf};
 use zeta_bft_k3s::settings::discovery::effective::{self, ServiceSetting};
+use zeta_bft_k3s::settings::discovery::secrets::may_show_value;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
 const HIDDEN: &str = "[not shown]";
-const ALLOWED_KEYS: &str = include_str!("allowed-keys.txt");
-/// Files in k3s's data directory whose content is a secret.
-const TOKEN_FILES: [&str; 2] = ["server/token", "server/agent-token"];
-const NODE_PASSWORD: &str = "etc/rancher/node/password";
 
 #[derive(Default)]
 pub(crate) struct UnitConfiguration {
@@ -17,6 +13,8 @@ pub(crate) struct UnitConfiguration {
     /// The program and the files that configure it.
     pub(crate) files: Vec<PathBuf>,
     pub(crate) secrets: KnownSecrets,
+    /// The files with further secrets, which are not read yet.
+    pub(crate) token_files: Vec<PathBuf>,
     pub(crate) settings: Vec<ServiceSetting>,
 }
 
@@ -25,39 +23,19 @@ impl UnitConfiguration {
     /// secrets for masking. `k3s_data` is the data directory if the unit runs k3s.
     pub(crate) fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Self {
         let found = effective::read_effective_settings(root, unit, k3s_data);
-        let mut secrets = KnownSecrets::default();
-        for setting in found.settings.iter().chain(&found.environment).chain(&found.raw_pairs) {
-            for value in &setting.values {
-                secrets.learn(&setting.name, value);
-            }
-        }
-
-        let hidden = found.environment.iter().filter(|variable| !may_show_value(&variable.name));
-        for value in hidden.flat_map(|variable| &variable.values) {
-            secrets.learn_if_random(value);
-        }
+        let secrets = found.secrets();
+        let token_files = k3s_data.map(|data| found.token_files(root, data)).unwrap_or_default();
 
         let mut lines: Vec<_> = found.errors.iter().map(|error| format!("incomplete: {error}")).collect();
         lines.extend(found.program.map(|program| format!("program: {program}")));
         lines.extend(found.settings.iter().map(describe_setting));
         lines.extend(found.environment.iter().map(|variable| format!("environment {}", describe_setting(variable))));
-        Self { lines, files: found.files, secrets, settings: found.settings }
+        Self { lines, files: found.files, secrets, token_files, settings: found.settings }
     }
 
     pub(crate) fn setting_value(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|setting| setting.name == name)?.values.last().map(String::as_str)
     }
-
-    /// The files that hold k3s's tokens.
-    pub(crate) fn token_files(&self, root: &Path, k3s_data: &Path) -> Vec<PathBuf> {
-        let named =
-            ["token-file", "agent-token-file"].into_iter().filter_map(|key| self.setting_value(key)).map(PathBuf::from);
-        named.chain(TOKEN_FILES.map(|file| k3s_data.join(file))).chain([root.join(NODE_PASSWORD)]).collect()
-    }
-}
-
-pub(crate) fn read_tokens(paths: &[PathBuf]) -> Vec<String> {
-    paths.iter().filter_map(|path| files::read_trimmed(path).ok()).collect()
 }
 
 fn describe_setting(setting: &ServiceSetting) -> String {
@@ -88,14 +66,6 @@ fn displayed_value(key: &str, value: &str) -> String {
         }
         _ => HIDDEN.to_owned(),
     }
-}
-
-fn may_show_value(key: &str) -> bool {
-    ALLOWED_KEYS
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .flat_map(str::split_whitespace)
-        .any(|allowed| allowed == key)
 }
 
 fn is_valid_key(key: &str) -> bool {

@@ -1,10 +1,11 @@
 //! The files in these tests are constructed.
 
-use super::configuration::{UnitConfiguration, read_tokens};
+use super::configuration::UnitConfiguration;
 use super::*;
 use crate::document::{DocumentSection, EvidenceDocument, MAX_BYTES};
 use std::path::Path;
 use tempfile::TempDir;
+use zeta_bft_k3s::settings::discovery::secrets::read_tokens;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
 fn root_with(files: &[(&str, &str)]) -> TempDir {
@@ -35,7 +36,7 @@ fn configured_secrets_are_hidden_and_are_masked_wherever_they_are_quoted() {
     ]);
     let data = root.path().join("data");
     let mut found = UnitConfiguration::read(root.path(), "k3s.service", Some(&data));
-    for token in read_tokens(&found.token_files(root.path(), &data)) {
+    for token in read_tokens(&found.token_files) {
         found.secrets.learn("token", &token);
     }
 

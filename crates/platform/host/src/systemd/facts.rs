@@ -15,7 +15,8 @@
 //! * A unit with `Restart=` can be `failed` briefly before its automatic restart, so `failed` is trusted only after
 //!   [`AUTO_RESTART_GRACE`]. Newer systemd versions call that moment `failed-before-auto-restart`.
 //! * Any exit that systemd counts as success (status 0, SIGTERM, `SuccessExitStatus=`) is read as exit status 0. That
-//!   holds even if `ExecStop=` then fails, as it often does when it finds nothing to stop.
+//!   holds even if `ExecStop=` then fails, as it often does when it finds nothing to stop. So is the end of a daemon
+//!   whose main process systemd does not know.
 //! * A wrapper that has exited with [`RESTART_STATUS`] counts as starting while it waits for its automatic restart.
 //!
 //! Since systemd 254:
@@ -417,7 +418,7 @@ impl UnitProperties {
         }
 
         let main_process_ended = self.main_code != 0;
-        if self.result() == Some(RunResult::Success) && !main_process_ended {
+        if self.result() == Some(RunResult::Success) && !main_process_ended && !self.has_hidden_exit() {
             LastExit::None
         } else if self.exited_cleanly() {
             LastExit::Code(0)

@@ -27,8 +27,10 @@ pub struct UnitContext {
     pub pending: Option<PendingWork>,
     /// The last run of this boot has ended with success, and no other has begun.
     pub has_succeeded: bool,
-    /// The unit's own condition skipped its last start, and the unit is not failed.
-    pub is_skipped: bool,
+    /// When the unit's own condition skipped its last start, if it did and the unit is not failed.
+    pub skipped_at: Option<Timestamp>,
+    /// When the last reload of the present run ended.
+    pub reloaded_at: Option<Timestamp>,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
     pub ran_out_of_time: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.
@@ -39,6 +41,8 @@ pub struct UnitContext {
     pub parts: Vec<PartOfUnit>,
     /// The units that are down, and that a repair of this one would start.
     pub would_start: Vec<DownUnit>,
+    /// The other subjects that run, and that systemd would restart along with this one.
+    pub would_restart: Vec<SubjectName>,
     /// The running units that a start would stop, because of `Conflicts=`.
     pub would_stop: Vec<String>,
 }
@@ -130,6 +134,8 @@ pub enum DownCause {
     CleanExit,
     /// This signal ended it without a stop job, and systemd counts that as a success.
     Signal(i32),
+    /// It has crashed while its unit is disabled.
+    Disabled,
     /// It reported `STOPPING=1` without a stop job, and then failed.
     AnnouncedStop,
     /// Its exit status or signal is in `RestartPreventExitStatus=`.

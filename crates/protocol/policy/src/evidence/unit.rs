@@ -187,6 +187,10 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
 pub fn classify_with_stop_intent(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> UnitReading {
     match classify_unit(state, exit_zero, now) {
         UnitReading::Operator(Reason::Stopped) if !state.stop_requested => UnitReading::Operator(Reason::Exited),
+        // Disabling a unit does not stop it, so it does not explain a crash.
+        UnitReading::Operator(Reason::Disabled) if state.activity == Activity::Failed && !state.stop_requested => {
+            UnitReading::Operator(Reason::Exited)
+        }
         reading => reading,
     }
 }

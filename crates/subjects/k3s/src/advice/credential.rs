@@ -18,6 +18,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::warnings::Warning;
 
+const SET_UP_TIME: std::time::Duration = std::time::Duration::from_hours(1);
+
 /// The key of the warning about a probe that cannot run.
 pub(crate) const PROBES_KEY: &str = "probes";
 
@@ -177,6 +179,20 @@ impl CredentialMonitor {
             }
             _ => CredentialHolder::Agents.mint_instructions(config, node_name),
         }
+    }
+
+    /// The warning that the agents have no credential, and so would not see that k3s is not ready. A new node gets some
+    /// time for its set-up.
+    pub(crate) fn absence_warning(&self, sample: &Sample, node_name: Option<&str>) -> Option<Warning> {
+        let is_absent = self.awaits_installation || self.config.credential == ApiCredential::Nobody;
+        let text = "the agents have no k3s credential, so a k3s that is not ready would go unnoticed";
+        let next_step = || match self.config.role {
+            NodeRole::Agent if self.awaits_installation => {
+                CredentialHolder::Agents.mint_instructions(&self.config, node_name)
+            }
+            _ => format!("Give them one; see \"Credential\" in {}.", zeta_bft_settings::manual::page_path("k3s.md")),
+        };
+        (is_absent && sample.age? >= SET_UP_TIME).then(|| warning::paging("credential", text, next_step()))
     }
 
     /// The warning about a probe that cannot run for another reason than the credential. `None` until it has lasted.

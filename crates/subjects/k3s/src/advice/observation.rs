@@ -12,6 +12,8 @@ pub struct Observation {
     pub changes: Option<ChangeSummary>,
     /// Lines about the Node's conditions, containerd and the free resources.
     pub facts: Vec<String>,
+    /// Whether `finding` is known not to quote the subject. Only the agent has this.
+    pub has_only_our_words: bool,
 }
 
 impl Observation {
@@ -33,7 +35,7 @@ impl Observation {
             way_back,
             has_new_binary,
         });
-        Some(Self { finding: reply.looks.pop()?, changes, facts: reply.facts })
+        Some(Self { finding: reply.looks.pop()?, changes, facts: reply.facts, has_only_our_words: false })
     }
 }
 
@@ -44,6 +46,7 @@ mod tests {
     #[test]
     fn an_observation_survives_its_encoding() {
         let full = Observation {
+            has_only_our_words: false,
             finding: LookView { row: "crash-loop".into(), ..LookView::default() },
             changes: Some(ChangeSummary { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true }),
             facts: vec!["containerd answers".into()],

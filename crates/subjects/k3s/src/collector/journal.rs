@@ -18,6 +18,7 @@ use tokio::process::{Child, Command};
 use tokio::task::AbortHandle;
 use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_host::tools::{self, journalctl};
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// The time limit for `journalctl --sync`.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,6 +28,8 @@ pub(super) struct JournalReader {
     program: PathBuf,
     /// A query that timed out, kept until its process and its reader have exited.
     stuck_query: Option<(Child, AbortHandle)>,
+    /// These are masked in every line that is read.
+    pub(super) secrets: KnownSecrets,
 }
 
 impl JournalReader {
@@ -36,7 +39,7 @@ impl JournalReader {
 
     /// Runs `program` in place of `journalctl`.
     pub(super) fn with_program(program: PathBuf) -> Self {
-        Self { program, stuck_query: None }
+        Self { program, stuck_query: None, secrets: KnownSecrets::default() }
     }
 
     fn command(&self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
@@ -60,7 +63,11 @@ impl JournalReader {
 
         let name = unit.to_owned();
         let parse = move |output: BufReader<File>| fatal::last_fatal(output, &name, running_invocation);
-        self.run_query(fatal::journalctl_arguments(unit), timeout, parse, Option::is_none).await
+        let found = self.run_query(fatal::journalctl_arguments(unit), timeout, parse, Option::is_none).await?;
+        Ok(found.map(|fatal| Fatal {
+            line: fatal::mask_and_truncate(&self.secrets.mask_known_values(&fatal.line)),
+            ..fatal
+        }))
     }
 
     /// The unit's latest invocation id, taken from systemd's own log messages. This works even if k3s itself logged
@@ -94,13 +101,14 @@ impl JournalReader {
     ) -> Result<NewEntries, String> {
         self.check_not_stuck()?;
         let is_first_read = cursor.is_none();
-        self.run_query(
-            fatal::journalctl_arguments(unit),
-            timeout,
-            |output| read_back_to_cursor(output, cursor),
-            |new| is_first_read && new.entries.is_empty(),
-        )
-        .await
+        let parse = |output| read_back_to_cursor(output, cursor);
+        let is_missing = |new: &NewEntries| is_first_read && new.entries.is_empty();
+
+        let mut new = self.run_query(fatal::journalctl_arguments(unit), timeout, parse, is_missing).await?;
+        for entry in &mut new.entries {
+            entry.line = self.secrets.mask_known_values(&entry.line);
+        }
+        Ok(new)
     }
 
     /// Fails if a query that timed out has still not exited.

@@ -199,9 +199,11 @@ struct PublishedFatal {
     run: String,
 }
 
-/// Writes the report for a [`CollectedFile`] to read. On an error the previous report remains.
+/// Writes the report for a [`CollectedFile`] to read. It quotes k3s's log, so only `readers` may. On an error the
+/// previous report remains.
 pub fn publish(
     path: &Path,
+    readers: &[u32],
     subject: &SubjectName,
     boot: BootId,
     taken_at: Timestamp,
@@ -231,7 +233,7 @@ pub fn publish(
         let why = format!("the file report is too large: {size} bytes, limit {MAX_REPORT_BYTES}");
         published.files = FileFacts::unavailable(why);
     }
-    report_file(path).write(&published)
+    report_file(path).with_extra_readers(readers.to_vec()).write(&published)
 }
 
 fn report_file(path: &Path) -> PolledFile<PublishedReport> {
@@ -261,8 +263,15 @@ fn details_file(report_path: &Path) -> PolledFile<PublishedDetails> {
 
 /// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
 /// the report.
-pub(crate) fn publish_details(path: &Path, taken_at: Timestamp, details: RootDetails) -> io::Result<()> {
-    details_file(path).write(&PublishedDetails { taken_at: taken_at.as_nanos(), details })
+pub(crate) fn publish_details(
+    path: &Path,
+    readers: &[u32],
+    taken_at: Timestamp,
+    details: RootDetails,
+) -> io::Result<()> {
+    details_file(path)
+        .with_extra_readers(readers.to_vec())
+        .write(&PublishedDetails { taken_at: taken_at.as_nanos(), details })
 }
 
 /// Reads the collector's report for one subject.

@@ -30,7 +30,10 @@ impl Fixture {
         std::fs::create_dir(&settings.agent_folder).unwrap();
         let place = dir.path().join("k3s.json");
         let subject = SubjectName::new("k3s").unwrap();
-        Self { dir, watched: WatchedSubject { subject, unit: "k3s.service".to_owned(), settings, place } }
+        Self {
+            dir,
+            watched: WatchedSubject { readers: Vec::new(), subject, unit: "k3s.service".to_owned(), settings, place },
+        }
     }
 
     fn watch(&self, files: FileCheck, journal: PathBuf, limit: Duration) -> SubjectCollector {

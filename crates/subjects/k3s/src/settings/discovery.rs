@@ -11,6 +11,7 @@ pub mod eviction;
 mod flags;
 pub(crate) mod inputs;
 pub(crate) mod lint;
+pub mod secrets;
 mod servers;
 mod unit;
 mod yaml;

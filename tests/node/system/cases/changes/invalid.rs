@@ -10,7 +10,7 @@ const TABLES: &str = r#"
 action = "run"
 argv = ["/bin/echo", "the step ran"]
 [page]
-command = ["/bin/sh", "-c", "echo page sent: $* >&2", "page"]
+command = ["/bin/sh", "-c", "echo page sent: $ZETA_BFT_PAGE_TEXT >&2", "page"]
 "#;
 
 /// A script that removes one agent's key and damages another's. It also makes the state directory come up full and

@@ -9,7 +9,7 @@ pub const CONFIG: &str = r#"
 [policy]
 page_interval = "8s"
 [page]
-command = ["/bin/sh", "-c", "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $1\" | systemd-cat -t paged", "page"]
+command = ["/bin/sh", "-c", "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT\" | systemd-cat -t paged", "page"]
 command_resolved = true
 [runbooks.never]
 subject = "otto"

@@ -70,7 +70,7 @@ policy.page_interval = "30s"
 diagnosis.per_day = 100
 
 [page]
-command = ["/bin/sh", "-c", 'echo "$ZETA_BFT_PAGE_SUBJECT $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $1" | systemd-cat -t paged', "page"]
+command = ["/bin/sh", "-c", 'echo "$ZETA_BFT_PAGE_SUBJECT $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT" | systemd-cat -t paged', "page"]
 command_resolved = true
 END
     for persona in otto lior vera; do

@@ -133,8 +133,8 @@ start_committee() {
     for name in "${GUARDED[@]}" site proxy; do
         scale_waits "$name"
     done
-    answers 'its own stop command looks like a crash' zeta-bft guard "$(unit_of postfix)" ||
-        violation "\`guard\` does not warn of \`postfix stop\`"
+    answers 'a crash looks like its own stop command' zeta-bft guard "$(unit_of postfix)" ||
+        violation "\`guard\` does not mention \`postfix stop\`"
 
     zeta-bft init --refresh >/dev/null
     for name in "${GUARDED[@]}" site proxy postfix; do

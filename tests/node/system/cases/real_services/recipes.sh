@@ -47,7 +47,7 @@ start_services() {
         'ExecStart=restic forget --no-cache --keep-last 1 --prune' >/etc/systemd/system/prune.service
     printf '%s\n' '[Timer]' OnCalendar=weekly '[Install]' WantedBy=timers.target >/etc/systemd/system/prune.timer
     systemctl enable --now prune.timer mariadb ssh
-    systemctl restart postgresql@15-main nginx hitch
+    systemctl restart postgresql@15-main nginx hitch redis-server
 }
 
 start_committee() {
@@ -56,7 +56,7 @@ start_committee() {
     zeta-bft init --refresh >/dev/null
 
     zeta-bft guard postgresql@15-main -- pg_isready -h 127.0.0.1 >/dev/null
-    zeta-bft guard nginx --http 'http://127.0.0.1:8080/alive?key=hunter2' >/dev/null
+    zeta-bft guard nginx --http 'http://127.0.0.1:8080/alive?for=hunter2' >/dev/null
     zeta-bft guard mariadb >/dev/null
     zeta-bft guard prune >/dev/null
     answers RestartPreventExitStatus=255 zeta-bft guard ssh || violation "\`guard\` does not mention RestartPreventExitStatus="
@@ -66,6 +66,10 @@ start_committee() {
     paste 'guard hitch'
     paste cert-check.timer
     paste ssh.service.d
+    redis-cli config set requirepass PASSWORD >/dev/null
+    answers 'seems to hold a secret' zeta-bft guard redis-server -- redis-cli -a PASSWORD ping || violation "\`guard\` takes a password"
+    paste REDISCLI_AUTH
+    fails runuser -u zeta-otto -- cat /etc/zeta-bft/probes/redis || violation "a persona can read the password"
     systemctl start pg-check cert-check
     within 60 zeta-bft status || violation "\`status\` fails: $(zeta-bft status | xargs -d '\n')"
 }

@@ -256,7 +256,7 @@ the_backend_hangs() { expect_no_restart haproxy hang_application haproxy $((SILE
 a_command_takes_long() { expect_no_restart stuck redis_sleeps stuck; }
 redis_sleeps() { answers OK redis-cli -p "${PORTS[$1]}" debug sleep $BUSY; }
 
-# systemd cannot tell `postfix stop` from a killed master, so only a hold or systemctl keeps it down.
+# systemd cannot tell `postfix stop` from a killed master, so it pages and stays down.
 postfix_is_stopped() {
     zeta-bft hold postfix --reason migration >/dev/null
     answers 'longer hold stays' zeta-bft hold postfix --for 1s --reason script || violation "\`hold\` does not name the longer hold"
@@ -265,7 +265,9 @@ postfix_is_stopped() {
     fails serves postfix || violation "postfix was started during its hold"
 
     zeta-bft release postfix --reason finished >/dev/null
-    expect_service postfix $REPAIR
+    within $SLACK is_paged postfix 0 || violation "postfix is not paged"
+    fails serves postfix || violation "postfix was started after \`postfix stop\`"
+    systemctl start "$(unit_of postfix)"
     await_recovery postfix
 
     systemctl stop "$(unit_of postfix)"

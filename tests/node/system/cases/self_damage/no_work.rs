@@ -14,7 +14,7 @@ crate::cases::tests! {
 const CONFIG: &str = r#"
 mode = "act"
 policy.page_interval = "10s"
-page.command = ["/bin/sh", "-c", "echo \"$*\" | systemd-cat -t paged", "page"]
+page.command = ["/bin/sh", "-c", "echo \"$ZETA_BFT_PAGE_TEXT\" | systemd-cat -t paged", "page"]
 [personas]
 otto = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_retry_max = "3s", working_dir = "/var/lib/zeta/otto/project" }
 vera = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_retry_max = "3s" }

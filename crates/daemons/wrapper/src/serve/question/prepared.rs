@@ -1,7 +1,7 @@
 //! A question's command line, environment and private files.
 
 use super::isolation;
-use rustix::fs::{Access, MemfdFlags, access, memfd_create};
+use rustix::fs::{Access, access};
 use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ impl PreparedQuestion {
 
         self.argv = command.argv;
         if let Some(text) = command.stdin.as_deref() {
-            self.stdin = Some(create_memory_file(text)?);
+            self.stdin = Some(crate::process::memory_file(text)?);
         }
         self.working_dir = match launch.checkout_dir() {
             Some(checkout) if adapter.question.changes_directory => Some(checkout),
@@ -141,13 +141,6 @@ impl PreparedQuestion {
         self.directories.push(empty);
         Ok(())
     }
-}
-
-/// Puts `text` in a file without a name, which takes no space on any file system.
-fn create_memory_file(text: &str) -> io::Result<fs::File> {
-    let file = fs::File::from(memfd_create("prompt", MemfdFlags::CLOEXEC)?);
-    file.write_all_at(text.as_bytes(), 0)?;
-    Ok(file)
 }
 
 /// A private directory that is removed on drop.

@@ -103,7 +103,15 @@ impl UnitProperties {
             Some(RunResult::ExitCode | RunResult::Signal | RunResult::CoreDump | RunResult::Timeout)
         );
 
-        a_command_failed && ended_while_active && self.has_clean_exit_status()
+        let is_clean = ended_while_active && self.has_clean_exit_status();
+        a_command_failed && (is_clean || (self.has_hidden_exit() && self.result() != Some(RunResult::Timeout)))
+    }
+
+    /// Whether this is a forking daemon that has run, and of which systemd knew no main process. Its crash cannot be
+    /// told from its own stop command.
+    pub(super) fn has_hidden_exit(&self) -> bool {
+        let has_run = self.active_enter_at != 0 && self.active_enter_at >= self.inactive_exit_at;
+        self.service_type == "forking" && has_run && self.main_code == 0 && self.phase() != UnitPhase::Up
     }
 
     /// Whether the main process ended with status 0, a harmless signal such as SIGTERM, or an entry of
@@ -187,6 +195,17 @@ impl UnitProperties {
     /// Whether a condition skipped the last start. A unit that was failed before stays failed, and does not count.
     pub(in crate::systemd) fn is_skipped(&self) -> bool {
         self.active_state() == Some(ActiveState::Inactive) && self.condition_failed()
+    }
+
+    /// When a condition skipped the last start, if one did.
+    pub(in crate::systemd) fn skipped_at(&self, clocks: ClockReadings) -> Option<Timestamp> {
+        self.is_skipped().then(|| clocks.boot_time(self.last_start_attempt_at()))
+    }
+
+    /// When the last reload of the present run ended. Nothing else changes the state of a service that stays active.
+    pub(in crate::systemd) fn reloaded_at(&self, clocks: ClockReadings) -> Option<Timestamp> {
+        let has_reloaded = self.phase() == UnitPhase::Up && self.state_changed_at > self.active_enter_at;
+        has_reloaded.then(|| self.state_changed_at(clocks))
     }
 
     /// Whether `ExecCondition=` or a `Condition...=` refused the last start.

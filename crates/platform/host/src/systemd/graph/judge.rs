@@ -172,6 +172,9 @@ impl UnitGraph {
         }
 
         let cause = match state.last_exit {
+            _ if state.enablement == Enablement::Disabled && state.activity == Activity::Failed => {
+                Some(DownCause::Disabled)
+            }
             LastExit::StartLimit => None,
             LastExit::Dependency => properties.start_check_failed().then_some(DownCause::Condition),
             _ => {
@@ -261,10 +264,13 @@ impl UnitGraph {
         expected: UnitExpectations,
         clocks: ClockReadings,
     ) -> UnitContext {
+        let restarted = self.units_restarted_with(name, unit);
+        let would_restart = restarted.iter().filter(|other| **other != name);
+        let would_restart = would_restart.filter_map(|other| self.units.get(*other)?.subject.clone()).collect();
+
         // systemd also starts what a running dependency wants.
-        let reached = self.reachable_units(self.units_restarted_with(name, unit).into_iter(), |properties| {
-            properties.links.started_with().collect()
-        });
+        let reached =
+            self.reachable_units(restarted.into_iter(), |properties| properties.links.started_with().collect());
         let units = reached.into_iter().filter_map(|name| self.units.get_key_value(name));
         let started: Vec<_> =
             units.filter(|(_, unit)| unit.is_stopping_or_down() && unit.properties.can_start()).collect();
@@ -311,10 +317,12 @@ impl UnitGraph {
             is_job: self.is_scheduled_job(name, unit) && !is_declared_daemon,
             is_triggered: self.is_triggered(name, unit),
             has_succeeded: unit.properties.has_succeeded() || unit.properties.remains_without_process(),
-            is_skipped: unit.properties.is_skipped(),
+            skipped_at: unit.properties.skipped_at(clocks).map(truncate_to_seconds),
+            reloaded_at: unit.properties.reloaded_at(clocks).map(truncate_to_seconds),
             ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.properties.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
+            would_restart,
             would_stop: rivals.filter(is_running).cloned().collect(),
         }
     }

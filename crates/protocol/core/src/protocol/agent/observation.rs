@@ -76,6 +76,8 @@ pub(super) struct Observation {
     k3s_sample: Option<LatestSample>,
     /// The latest probe result. Set only for an ordinary systemd service that has a probe configured.
     pub(super) probe: Option<LatestProbe>,
+    /// The run of a service without a probe whose main process a signal has stopped.
+    paused_run: Option<Incarnation>,
     /// Detects that systemd keeps restarting the unit. Set only for k3s and ordinary services; `None` for wrappers and
     /// agents.
     crash_loop: Option<CrashLoopDetector>,
@@ -119,6 +121,7 @@ impl Observation {
             tick_reading: None,
             k3s_sample: (policy.kind == SubjectKind::K3s).then(LatestSample::default),
             probe: None,
+            paused_run: None,
             crash_loop: policy.kind.persona().is_none().then(CrashLoopDetector::default),
             answered_challenge: None,
             broken_mark: None,
@@ -274,7 +277,10 @@ impl Observation {
             return self.update_facts_digest();
         }
 
-        let Some(service) = &mut self.k3s_sample else { return };
+        let Some(service) = &mut self.k3s_sample else {
+            self.paused_run = (reading.verdict != Verdict::Up).then_some(reading.run);
+            return;
+        };
         if self.unit_state.is_none_or(|unit| unit.incarnation != reading.run) {
             return;
         }
@@ -393,6 +399,10 @@ impl Observation {
             let Assessment { verdict, class, evidence, reason, observed_at } =
                 probe.assess(now, self.incarnation(), health);
             return Attestation { evidence, observed_at, ..attest(verdict, class, reason) };
+        }
+
+        if self.paused_run == Some(unit.incarnation) {
+            return unknown(Reason::ProbeFailed);
         }
 
         let up = || attest(Verdict::Up, None, Reason::Running);

@@ -7,7 +7,7 @@
 //! For a probed service, BROKEN has the reason `wants_human` if the service answers with an error, and `cannot_see` if
 //! the agent cannot tell whether it is dead or busy. The warden restarts a service promptly only if a quorum reports
 //! BROKEN with neither of these reasons. A starved service or k3s is UNKNOWN, with the reason `host_in_doubt`. A
-//! running service that does not answer is UNKNOWN for the first three fifths of its paging delay.
+//! running service that does not answer is UNKNOWN until its `silence` is over.
 
 use super::super::evidence::{EvidenceStrength, Reason, ServiceReading, Verdict};
 use super::super::failure_detector::SelfHealth;

@@ -35,6 +35,8 @@ pub enum Restraint {
     NeedsStopped(String),
     /// A restart would start this unit, which is down and held.
     NeedsHeld(String),
+    /// A restart would also restart this subject, which is held.
+    RestartsHeld(SubjectName),
     /// A restart would stop this unit.
     WouldStop(String),
     /// The unit's exit is in `RestartPreventExitStatus=`.
@@ -62,7 +64,7 @@ impl Restraint {
 
     /// Whether the harm is to another unit. That rules out runbooks too, because they end by starting the subject.
     pub(super) const fn protects_other_unit(&self) -> bool {
-        matches!(self, Self::NeedsStopped(_) | Self::NeedsHeld(_) | Self::WouldStop(_))
+        matches!(self, Self::NeedsStopped(_) | Self::NeedsHeld(_) | Self::RestartsHeld(_) | Self::WouldStop(_))
     }
 }
 
@@ -100,6 +102,9 @@ impl<C: StatementCodec> Warden<C> {
             if other.is_stopped {
                 return Some(Restraint::NeedsStopped(other.unit.clone()));
             }
+        }
+        if let Some(held) = context.would_restart.iter().find(|other| self.kernel.hold_on(other).is_some()) {
+            return Some(Restraint::RestartsHeld(held.clone()));
         }
         if let Some(rival) = context.would_stop.first() {
             return Some(Restraint::WouldStop(rival.clone()));

@@ -56,7 +56,7 @@ impl Fixture {
     }
 
     fn tell(&self, boot: BootId, facts: &RootFacts) {
-        publish(&self.path(), &subject(), boot, self.at, facts).unwrap();
+        publish(&self.path(), &[], &subject(), boot, self.at, facts).unwrap();
     }
 
     fn edit(&self, change: impl FnOnce(&mut serde_json::Value)) {

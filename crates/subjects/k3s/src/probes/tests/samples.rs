@@ -57,7 +57,7 @@ impl Root {
     }
 
     fn tells(&self, facts: &RootFacts) {
-        publish(&self.published, &self.subject, clock::boot_id().unwrap(), clock::now(), facts).unwrap();
+        publish(&self.published, &[], &self.subject, clock::boot_id().unwrap(), clock::now(), facts).unwrap();
     }
 }
 
@@ -425,7 +425,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
         };
         let run = Some(InvocationId([number; 16]).to_string());
         let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };
-        publish_details(&root.published, clock::now(), details).unwrap();
+        publish_details(&root.published, &[], clock::now(), details).unwrap();
 
         let mismatches = observer.take_sample(|| None).await.mismatches;
         assert_eq!(!mismatches.is_empty(), differs, "run {number}: {mismatches:?}");

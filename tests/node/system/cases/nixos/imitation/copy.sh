@@ -10,5 +10,5 @@ strip -o "$1/root/binaries/zeta-bft-root" "$2-root"
 
 cd "$(dirname "$0")/../../../../../.."
 cp -r --parents .cargo Cargo.toml ./*.md docs deploy tests/fixtures/evidence tests/services/nixos tests/node/system \
-    tests/kit/src/system/kube crates/protocol/policy/src/never.rs crates/node/evidence/src/sources/allowed-keys.txt \
+    tests/kit/src/system/kube crates/protocol/policy/src/never.rs crates/subjects/k3s/src/settings/discovery/allowed-keys.txt \
     "$1/etc/nixos/zeta-bft"

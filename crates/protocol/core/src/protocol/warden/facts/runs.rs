@@ -54,7 +54,7 @@ impl RunHistory {
         self.trouble_since = context.trouble_since;
         self.is_triggered = context.is_triggered;
         self.is_timer_in_doubt = context.is_timer_in_doubt;
-        self.is_skipped = context.is_skipped;
+        self.is_skipped = context.skipped_at.is_some();
     }
 
     /// Updates the history from a sample of the unit's state: any pending reload or systemd job, whether a timer's job
@@ -67,7 +67,7 @@ impl RunHistory {
         let has_succeeded = context.has_succeeded && !unit.stop_requested && !unit.job_pending;
         let is_bad = unit.activity == Activity::Failed || matches!(context.job_trouble, Some(JobTrouble::LongRun(_)));
         let stays_good = self.has_job_succeeded == Some(true) && !is_bad;
-        self.has_job_succeeded = context.is_job.then_some(has_succeeded || context.is_skipped || stays_good);
+        self.has_job_succeeded = context.is_job.then_some(has_succeeded || context.skipped_at.is_some() || stays_good);
         if self.has_job_succeeded != Some(true) {
             self.good_run = None;
         } else if has_succeeded {
