@@ -195,7 +195,7 @@ fn input_without_a_k3s_log_gets_no_result() {
         let said = String::from_utf8_lossy(&output.stderr);
 
         assert_eq!((output.status.code(), &*output.stdout), (Some(1), &b""[..]), "{output:?}");
-        assert!(said.contains("no result") && said.contains("run journalctl as root"), "{said}");
+        assert!(said.contains("no result") && said.contains("Run journalctl as root"), "{said}");
     }
 }
 

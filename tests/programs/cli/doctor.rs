@@ -166,8 +166,7 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
         let note = findings.iter().find(|finding| finding["id"] == "persona-read-only" && finding["subject"] == "vera");
         assert_eq!(note.is_some(), fix.is_some(), "{keys}: {note:?}");
         if let Some((note, fix)) = note.zip(fix) {
-            let is_unintended = keys.contains("prompt =") && !keys.contains("permissions =");
-            assert_eq!(note["level"], if is_unintended { "warning" } else { "ok" }, "{keys}");
+            assert_eq!(note["level"], "ok", "{keys}");
             assert!(note["fix"].as_str().unwrap().contains(fix), "{note}");
         }
     }

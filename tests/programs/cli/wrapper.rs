@@ -273,11 +273,9 @@ async fn a_failed_tick_reports_its_error_line() {
         wrapper.ended(1).await;
 
         let mut client = current::wrapper_service_client::WrapperServiceClient::new(wrapper.connect().await.channel);
-        let (headers, ticks, _) = client.ticks(current::TicksRequest {}).await.unwrap().into_parts();
+        let ticks = client.ticks(current::TicksRequest {}).await.unwrap().into_inner();
         assert!(ticks.error_line().starts_with(line), "{ticks:?}");
-        // An older agent reads the same facts from headers.
-        assert_eq!(headers.get_bin("zeta-bft-error-line-bin").unwrap().to_bytes().unwrap(), ticks.error_line());
-        assert_eq!(*headers.get("zeta-bft-failing-since").unwrap(), ticks.failing_since_ms.unwrap().to_string());
+        assert!(ticks.failing_since_ms.is_some(), "{ticks:?}");
 
         wrapper.signal(rustix::process::Signal::TERM);
         let log = wrapper.stderr();

@@ -26,7 +26,7 @@ fn config(test_dir: &TestDir) -> Config {
 /// Starts an observing committee, whose pages about lior go to the file `pages`, and their updates to `pages1`.
 fn start_paging(tables: &str) -> Node {
     let test_dir = TestDir::new();
-    let script = r#"test "$ZETA_BFT_PAGE_SUBJECT" != lior || printf '%s\n' "$1" >>"$0$ZETA_BFT_PAGE_UPDATE""#;
+    let script = r#"test "$ZETA_BFT_PAGE_SUBJECT" != lior || printenv ZETA_BFT_PAGE_TEXT >>"$0$ZETA_BFT_PAGE_UPDATE""#;
     let pager = format!("[page]\ncommand = {}\n", json!(["/bin/sh", "-c", script, test_dir.file("pages")]));
     let config = config(&test_dir).observing().with(&pager).with(tables);
     test_dir.up(&config, &[])

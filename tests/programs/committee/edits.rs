@@ -53,7 +53,7 @@ fn commands_that_edit_node_toml_keep_its_comments_line_ends_and_byte_order_mark(
         files.ok(&["member", "remove", "otto"]);
         let removed = files.read("node.toml");
         let changed: Vec<_> = added.lines().zip(removed.lines()).filter(|(old, new)| old != new).collect();
-        assert_eq!((changed.len(), removed.lines().count()), (10, added.lines().count()), "{changed:?}");
+        assert_eq!((changed.len(), removed.lines().count()), (9, added.lines().count()), "{changed:?}");
         assert!(changed.iter().all(|(old, new)| *new == format!("# {old}")), "{changed:?}");
         files.ok(&["check-config"]);
     }

@@ -139,9 +139,9 @@ fn a_failing_when_command_is_reported_and_ticks_continue() {
     let node = start("when = ['./no-such-program']\n", "");
     await_output(&node, &["status"], "its `when` command fails");
 
-    // The persona can forge this text, and it is the headline of a page.
+    // The persona can forge this text, so it is quoted.
     let status = String::from_utf8_lossy(&node.run(&["status"]).stdout).into_owned();
-    assert!(status.contains("otto reports: \"its `when` command fails"), "{status}");
+    assert!(status.contains("\"its `when` command fails"), "{status}");
 
     node.wait_until(PATIENCE, "ticks", || ticks(&node) >= 2);
 }

@@ -25,7 +25,12 @@ fn runbook(directory: &TestDir, name: &str, chosen_by: &str, [check, run, undo]:
 
 fn config(directory: &TestDir) -> Config {
     let lior = tick(&format!("test ! -e {} && date", directory.file("lock")), "200ms");
-    let pager = json!(["/bin/sh", "-c", r#"printf '%s\n' "$ZETA_BFT_PAGE_CAUSE $*" >>"$0""#, directory.file("pages")]);
+    let pager = json!([
+        "/bin/sh",
+        "-c",
+        r#"printf '%s\n' "$ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT" >>"$0""#,
+        directory.file("pages")
+    ]);
     Config::default().persona("lior", lior).with(&format!("[page]\ncommand = {pager}\n"))
 }
 

@@ -172,17 +172,42 @@ echo '{"type":"result","subtype":"success","result":"Done.","session_id":"c4ad7a
     }
 }
 
-#[test]
-fn check_config_and_apply_name_a_cost_limit_without_effect() {
+/// A node whose vera runs a codex that uses a million tokens in each tick, and reports no cost.
+fn start_with_codex(options: &str, tables: &str) -> Node {
     let (dir, config) = prepare("", "");
-    let vera = format!("harness = 'codex'\nprogram = '{}/claude'\nwhen = ['false']\n{LIMIT}", dir.path().display());
-    let node = dir.up_unchecked(&config.persona("vera", vera), &["--verbose"]);
-    await_output(&node, &["status"], "vera is idle");
+    let codex = r#"#!/bin/sh
+        case $1 in exec) echo >>codex-ticks ;; *) exit ;; esac
+        echo '{"type":"item.completed","item":{"type":"agent_message","text":"Done."}}'
+        echo '{"type":"turn.completed","usage":{"input_tokens":1000000,"cached_input_tokens":0,"output_tokens":0}}'"#;
+    let program = dir.file("codex");
+    fs::write(&program, codex).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
 
-    for command in ["check-config", "apply"] {
-        let output = node.run(&[command]);
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(text.contains("vera: `cost_usd_per_day` cannot limit codex"), "{text}");
-        assert!(text.contains("Use `limits.tokens_per_day`"), "{text}");
+    let path = dir.path().display();
+    let vera = format!("harness = 'codex'\nprogram = '{program}'\nworking_dir = '{path}'\ntick_interval = '200ms'\n");
+    dir.up_unchecked(&config.persona("vera", vera + LIMIT + options).with(tables), &["--verbose"])
+}
+
+#[test]
+fn a_price_lets_the_cost_limit_hold_for_a_cli_that_reports_no_cost() {
+    for tables in ["", POSTS] {
+        let node = start_with_codex("limits.usd_per_million_tokens = 0.4\n", tables);
+        await_page(&node, "vera has spent $1.20 of its $1 for today");
+        assert_eq!(lines(&node, "codex-ticks").len(), 3);
+    }
+}
+
+#[test]
+fn a_cost_limit_that_cannot_hold_runs_no_model_and_its_page_has_the_line_to_add() {
+    for tables in ["", POSTS] {
+        let node = start_with_codex("", tables);
+        await_page(&node, "add `usd_per_million_tokens = PRICE`");
+        assert_eq!(lines(&node, "codex-ticks").len(), 0);
+
+        fs::create_dir_all(node.paths.conf_d()).unwrap();
+        fs::write(node.paths.conf_d().join("edit.toml"), "personas.vera.limits.cost_usd_per_day = 2\n").unwrap();
+        let refused = node.run(&["apply"]);
+        let error = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && error.contains("usd_per_million_tokens"), "{refused:?}");
     }
 }

@@ -24,7 +24,7 @@ fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
     listing.add(path, (required..=required.max(4)).map(|count| format!("required<={count}")));
 
     let is_own =
-        |argument: &&clap::Arg| argument.get_id() != "help" && (path == "zeta-bft" || !argument.is_global_set());
+        |argument: &&clap::Arg| argument.get_id() != "help" && (path == "zeta-bft" || argument.get_id() != "dir");
     for argument in command.get_arguments().filter(is_own).filter(|argument| argument.get_id() != "brief_log") {
         let mut facts = vec![if argument.get_action().takes_values() { "value" } else { "switch" }.to_owned()];
         facts.extend((!argument.is_required_set()).then(|| "optional".to_owned()));

@@ -211,6 +211,12 @@ fn unpack(release: Release) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let tar = Command::new("tar").arg("-xpzf").arg(release.path("node.tar.gz")).current_dir(&dir).status();
     assert!(tar.unwrap().success());
+
+    // The upgrade step of 0.10.0 for a page command.
+    let pager = dir.path().join("bin/pager");
+    if let Ok(script) = fs::read_to_string(&pager) {
+        fs::write(pager, script.replace("$1", "$ZETA_BFT_PAGE_TEXT")).unwrap();
+    }
     dir
 }
 

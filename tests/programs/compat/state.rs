@@ -26,6 +26,16 @@ pub fn new_history(node: &Node, release: Release) -> Vec<Value> {
     today.collect()
 }
 
+/// Follows the upgrade step of 0.10.0 for each persona without a ladder.
+fn with_old_default_ladders(text: &str) -> String {
+    let mut file: toml::Table = text.parse().unwrap();
+    let ladder = "[{ action = 'restart' }, { action = 'reset-failed' }, { action = 'page' }]";
+    for (_, persona) in file["personas"].as_table_mut().unwrap().iter_mut() {
+        persona.as_table_mut().unwrap().entry("ladder").or_insert_with(|| ladder.parse().unwrap());
+    }
+    file.to_string()
+}
+
 #[test]
 fn released_configurations_keep_their_policy_digests() {
     let nodes = [
@@ -43,7 +53,7 @@ fn released_configurations_keep_their_policy_digests() {
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
         for file in ["shipped.toml", "all-options.toml"] {
-            fs::write(node.path(file), release.read(file)).unwrap();
+            fs::write(node.path(file), with_old_default_ladders(&release.read(file))).unwrap();
         }
         for line in release.read("policy-digests.txt").lines() {
             let (digest, file) = line.split_once(' ').unwrap();

@@ -188,9 +188,10 @@ fn a_release_has_both_packages_and_their_checksums_unless_its_tag_is_wrong() {
     };
     let prepared = sh("arm=aarch64-unknown-linux-gnu/dist
         mkdir -p bin dist $arm
-        for program in bin/cargo dist/zeta-bft; do cp /bin/true $program; done
+        for program in bin/cargo dist/zeta-bft dist/zeta-bft-root; do cp /bin/true $program; done
         echo '.globl _start; _start: mov x8, 93; svc 0' | aarch64-linux-gnu-as -o exit.o
-        aarch64-linux-gnu-ld -o $arm/zeta-bft exit.o");
+        aarch64-linux-gnu-ld -o $arm/zeta-bft exit.o
+        cp $arm/zeta-bft $arm/zeta-bft-root");
     assert!(prepared.status.success(), "{prepared:?}");
 
     let version = env!("CARGO_PKG_VERSION");

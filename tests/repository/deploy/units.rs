@@ -402,7 +402,7 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
 
     // The mount must be skipped if the directory exists, or it would hide a running daemon's sockets. The unit must not
     // use `RuntimeDirectory=` either, which would empty that directory.
-    room.is("ConditionPathIsDirectory", "!/run/zeta-bft/%i");
+    room.is("ConditionDirectoryNotEmpty", "!/run/zeta-bft/%i");
     assert_eq!(room.value("RuntimeDirectory"), None);
     room.is("CapabilityBoundingSet", "CAP_SYS_ADMIN");
     for (_, key, _) in &room.lines {

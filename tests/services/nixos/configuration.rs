@@ -50,7 +50,7 @@ pub const EVERYTHING: &str = r#"{
         { action = "run"; argv = [ "/bin/true" "x" ]; limit = "5m"; consent = "quorum+operator"; }
         { action = "page"; }
       ];
-      budget = { capacity = 7; refill = "10m"; per_day = 9; };
+      budget = { capacity = 7; refill = "10m"; per_day = 9; hard_cap = true; };
     };
     subjects = {
       k3s = {

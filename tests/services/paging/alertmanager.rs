@@ -38,7 +38,6 @@ fn a_critical_page_mutes_no_other_nodes_warning_with_debians_files_or_the_guides
 
     let page = |name: &str, error: &str, severity: &str| {
         let mut node = configure(name, "act", &format!("alertmanager = {urls}\n[policy]\npage_interval = '10s'\n"));
-        write(&node, "etc/node.toml", &format!("page_severities = true\n{}", node.read("etc/node.toml")));
         node.start_committee();
         write(&node, "error", error);
 
@@ -109,7 +108,7 @@ fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
     write(&node, "error", QUOTA);
     wait_until("the quota is notified", || notified() == ["test firing", "quota firing"]);
     let alert = firing().remove(0);
-    let labels = json!({"alertname": "ZetaBftPage", "severity": "critical", "cluster": "zeta", "node": "a", "cause": "environment",
+    let labels = json!({"alertname": "ZetaBftPage", "severity": "warning", "cluster": "zeta", "node": "a", "cause": "environment",
                         "subject": "otto", "reason": "quota", "service": "a/otto", "instance": "a/otto"});
     assert_eq!(alert["labels"], labels);
     assert!(alert["annotations"]["description"].as_str().unwrap().contains(QUOTA), "{alert}");

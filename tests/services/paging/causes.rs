@@ -18,12 +18,15 @@ fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
         webhook.url("/"),
         monitor.url("/")
     ));
+    let shipped = node.read("etc/node.toml");
+    write(&node, "etc/node.toml", &format!("page_severities = false\n{shipped}"));
     write(&node, "error", OVERLOADED);
-    wait_until("the outage pages", || !firing(&webhook, "environment").is_empty());
-    assert_eq!(firing(&webhook, "environment")[0]["severity"], "critical");
+    wait_until("the outage pages", || {
+        firing(&webhook, "environment").iter().any(|page| page["severity"] == "critical")
+    });
 
     // Turn severities on, make the page command fail, and then break the configuration.
-    let valid = format!("page_severities = true\n{}", node.read("etc/node.toml").replace("echo \"$*\"", "exit 9"));
+    let valid = shipped.replace("echo \"$ZETA_BFT_PAGE_TEXT\"", "exit 9");
     write(&node, "etc/node.toml", &valid);
     wait_until("the edit is saved", || node.read("state/last-valid-config.json").contains("exit 9"));
     write(&node, "etc/node.toml", &format!("typo = 1\n{valid}"));

@@ -76,8 +76,8 @@ fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     let mut node = start("command_resolved = true\n");
     node.process = None;
     let config = node.read("etc/node.toml").replace(
-        "echo \"$*\"",
-        "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_REASON $(cat $ZETA_BFT_PAGE_TOKEN_FILE) $*\"",
+        "echo \"$ZETA_BFT_PAGE_TEXT\"",
+        "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_REASON $(cat $ZETA_BFT_PAGE_TOKEN_FILE) $ZETA_BFT_PAGE_TEXT\"",
     );
     write(&node, "etc/node.toml", &config);
     write(&node, "etc/keys/page-command-token", "t0ken");

@@ -86,7 +86,9 @@ fn a_test_digest_reaches_people_quietly_and_opens_no_incident() {
             incidents.url("/")
         ),
     );
-    let config = node.read("etc/node.toml").replace("echo \"$*\"", "echo \"$ZETA_BFT_PAGE_STATUS $*\"");
+    let config = node
+        .read("etc/node.toml")
+        .replace("echo \"$ZETA_BFT_PAGE_TEXT\"", "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_TEXT\"");
     write(&node, "etc/node.toml", &config);
     let node = node.started();
     for service in ["slack", "discord", "telegram"] {
@@ -119,10 +121,10 @@ fn a_digest_that_was_missed_is_sent_once_and_a_hanging_one_delays_no_page() {
     let time = jiff::Timestamp::from_second(clock::since_unix_epoch().as_secs().cast_signed() + 6 * 3600).unwrap();
     let time = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%H:%M");
     let hangs = format!(
-        "echo \"$ZETA_BFT_PAGE_STATUS\" >>{}; test $ZETA_BFT_PAGE_STATUS != digest || exec sleep 40; echo \"$*\"",
+        "echo \"$ZETA_BFT_PAGE_STATUS\" >>{}; test $ZETA_BFT_PAGE_STATUS != digest || exec sleep 40; echo \"$ZETA_BFT_PAGE_TEXT\"",
         node.file("runs").display()
     );
-    let config = node.read("etc/node.toml").replace("echo \"$*\"", &hangs);
+    let config = node.read("etc/node.toml").replace("echo \"$ZETA_BFT_PAGE_TEXT\"", &hangs);
     write(&node, "etc/node.toml", &format!("page_digest = '{time}'\n{config}"));
     let last_ms = clock::unix_ms() - 3 * DAY_MS;
     write(&node, "digest.json", &json!({ "last_ms": last_ms }).to_string());

@@ -105,7 +105,7 @@ fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
     let fields = ["/routing_key", "/event_action", "/payload/source", "/payload/severity", "/payload/component"];
     assert_eq!(
         json!(fields.map(|field| trigger.body.pointer(field))),
-        json!(["hunter2", "trigger", "a", "critical", "otto"])
+        json!(["hunter2", "trigger", "a", "warning", "otto"])
     );
     assert!(!trigger.head.contains("hunter2"), "{trigger:?}");
 

@@ -76,13 +76,13 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let error = format!("Error: Cannot find module {MARKUP} {SECRET} {}", "x".repeat(120));
     std::fs::write(node.file("error-otto"), error).unwrap();
     browser.await_text("#summary", "otto: failing");
-    browser.await_text("#problems", &format!("Error: Cannot find module {MARKUP} [masked]"));
+    browser.await_text("#problems", "sudo zeta-bft explain otto");
     browser.await_text("#problems", "zeta-bft release --all");
     browser.await_text("#problems", &format!("until released: {MARKUP} [masked]"));
     browser.await_text("#events", "failed (exit status 1)");
     assert_eq!(browser.eval("document.querySelectorAll('main img, main script').length"), 0);
     let data = http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
-    assert!(data.contains("[masked]") && !data.contains("Zq7"), "{data}");
+    assert!(data.contains("[masked]") && !data.contains("Zq7") && !data.contains("Cannot find"), "{data}");
     browser.screenshot("failing");
     assert_fits_a_phone(browser, "phone");
     assert!(browser.eval("document.title").as_str().unwrap().starts_with("otto: failing"));

@@ -19,7 +19,7 @@ mode = "act"
 
 [page]
 command = ["/bin/sh", "-c", """
-    echo "$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_SEVERITY $ZETA_BFT_PAGE_SUBJECT $ZETA_BFT_PAGE_CAUSE $1" | systemd-cat -t paged""", "page"]
+    echo "$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_SEVERITY $ZETA_BFT_PAGE_SUBJECT $ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT" | systemd-cat -t paged""", "page"]
 command_resolved = true
 END
     apply "$1"

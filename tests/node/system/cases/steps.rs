@@ -132,7 +132,7 @@ fn a_sent_page_leaves_no_file_behind(stage: &'static Stage) -> Result<(), Unavai
 }
 
 fn a_page_whose_command_fails_is_sent_again(stage: &'static Stage) -> Result<(), Unavailable> {
-    let send = "test ! -e /etc/pager-is-away && echo $* | systemd-cat -t paged";
+    let send = "test ! -e /etc/pager-is-away && echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged";
     let page = format!("[page]\ncommand = [\"/bin/sh\", \"-c\", \"{send}\", \"page\"]\n");
     let config = Config::drilling().service("worker", SLEEPER, "[[subjects.worker.ladder]]\naction = \"page\"\n");
     let node = Node::healthy_with(stage, &config.with(&page))?;

@@ -93,9 +93,10 @@ fn a_model_of_another_vendor_diagnoses_a_persona_whose_repairs_all_failed() {
     assert_eq!(json["diagnosis"]["model_output"], true);
     let asked = ["otto", "lior", "vera"].map(|persona| read(&node, &format!("incident-{persona}")));
     assert!(asked[0].is_empty() && asked[1].is_empty() != asked[2].is_empty(), "{asked:?}");
-    for part in ["Your incident: otto", "cannot parse the prompt", "Tried:", " restart: ", "On hold"] {
+    for part in ["Your incident: otto", "sudo zeta-bft explain otto", "Tried:", " restart: ", "On hold"] {
         assert!(asked.concat().contains(part), "{part} is missing in {asked:?}");
     }
+    assert!(!asked.concat().contains("cannot parse the prompt"), "otto's error stays with its vendor: {asked:?}");
     assert_eq!(node.intents("otto").len(), 1);
 }
 

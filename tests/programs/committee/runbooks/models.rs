@@ -191,7 +191,7 @@ fn questions_share_the_daily_limits_with_ticks(tables: &str) {
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
     for persona in ["otto", "vera"] {
         config = config
-            .persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\nlimits.cost_usd_per_day = 1\n"));
+            .persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\nlimits = {{ cost_usd_per_day = 1, ticks_per_day = 999 }}\n"));
     }
 
     let node = directory.up(&config, &[]);

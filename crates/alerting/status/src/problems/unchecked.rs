@@ -43,7 +43,10 @@ mod tests {
         let parts = [part("postgresql@15-main.service", false), part("postgresql@15-test.service", true)];
 
         let umbrella = unchecked_problem(&name, &parts).unwrap();
-        assert_eq!((umbrella.severity, umbrella.page_cause()), (Severity::Warning, None));
+        assert_eq!(
+            (umbrella.severity, umbrella.page_cause()),
+            (Severity::Warning, Some(zeta_bft_core::protocol::warden::PageCause::CheckFails))
+        );
         assert!(umbrella.text.ends_with("not guarded: postgresql@15-main.service"), "{}", umbrella.text);
         assert_eq!(unchecked_problem(&name, &parts[1..]), None);
         assert_eq!(unchecked_problem(&name, &[]).unwrap().severity, Severity::Notice);

@@ -85,7 +85,7 @@ impl Fixture {
 fn an_agent_reads_back_the_report_that_the_collector_wrote() {
     let fixture = Fixture::new();
     assert_eq!(fixture.believed().unwrap(), facts());
-    assert_eq!(fs::metadata(fixture.path()).unwrap().permissions().mode() & 0o7777, 0o644, "open to everybody");
+    assert_eq!(fs::metadata(fixture.path()).unwrap().permissions().mode() & 0o7777, 0o600, "it quotes the log");
     fixture.tell(clock::boot_id().unwrap(), &RootFacts::default());
     assert_eq!(fixture.believed().unwrap(), RootFacts::default());
     assert_eq!(fs::read_dir(fixture.dir.path()).unwrap().count(), 1, "nothing is left beside it");
