@@ -199,7 +199,7 @@ fn default_name(unit: &str) -> String {
 /// depend on the name by which it is run.
 fn find_program(program: &str) -> Result<String, Failure> {
     let found = which::which(program).map_err(|_| {
-        Failure::new(format!("the probe's program `{program}` was not found"))
+        Failure::new(format!("the probe's program `{program}` was not found, or is not executable"))
             .hint("give its path, and each argument as a word of its own. For a pipeline, use `-- sh -c '...'`")
     })?;
     Ok(std::path::absolute(found)?.display().to_string())

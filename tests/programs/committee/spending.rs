@@ -201,7 +201,7 @@ fn a_price_lets_the_cost_limit_hold_for_a_cli_that_reports_no_cost() {
 fn a_cost_limit_that_cannot_hold_runs_no_model_and_its_page_has_the_line_to_add() {
     for tables in ["", POSTS] {
         let node = start_with_codex("", tables);
-        await_page(&node, "add `usd_per_million_tokens = PRICE`");
+        await_page(&node, "add the key `usd_per_million_tokens` with your price");
         assert_eq!(lines(&node, "codex-ticks").len(), 0);
 
         fs::create_dir_all(node.paths.conf_d()).unwrap();

@@ -183,9 +183,7 @@ impl ChangeDraft {
         writes.extend(next.writes);
         notes.extend(next.notes);
         let snapshot = ConfigSnapshot::new(&sources, &settings, next.roster.digest());
-        if matches!(request, ChangeRequest::Apply { .. }) {
-            notes.extend(check_limits(&settings, &snapshot)?);
-        }
+        notes.extend(check_limits(request, &settings, &snapshot)?);
 
         let vendors = next.roster.vendors().len();
         if vendors >= 5 && next.roster.q() < 3 && current_roster.vendors().len() < vendors {
@@ -240,13 +238,20 @@ impl ChangeDraft {
     }
 }
 
-/// Refuses an edited configuration with a daily limit that cannot hold. One that the warden runs with already only
-/// gets notes, so that `apply` can finish an upgrade.
-fn check_limits(settings: &Settings, snapshot: &ConfigSnapshot) -> Result<Vec<String>, Failure> {
+/// Refuses to `apply` an edit with a daily limit that cannot hold. A limit that the warden runs with already only gets
+/// a note, so that `apply` can finish an upgrade. Other commands give the note too.
+fn check_limits(
+    request: &ChangeRequest,
+    settings: &Settings,
+    snapshot: &ConfigSnapshot,
+) -> Result<Vec<String>, Failure> {
     let limits = config::limits::list_unmeasured(settings);
     let is_edited = loaded::read_stamp(&settings.paths, &Daemon::Warden)
         .is_none_or(|stamp| snapshot.requires_restart(&stamp, &Daemon::Warden, &settings.paths));
-    if is_edited && let Some(limit) = limits.first() {
+    if is_edited
+        && matches!(request, ChangeRequest::Apply { .. })
+        && let Some(limit) = limits.first()
+    {
         return Err(refusal(format!("{}. Nothing was changed", limit.text), &limit.fix));
     }
     Ok(limits.iter().map(|limit| format!("{}, so no model runs. {}", limit.text, limit.fix)).collect())

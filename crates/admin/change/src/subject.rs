@@ -35,11 +35,13 @@ impl NewProbe {
         let text = match self {
             Self::Http(url) => url.clone(),
             Self::Tcp { send, .. } => send.clone().unwrap_or_default(),
-            Self::Exec(argv) => argv.join(" "),
+            // A value that a shell reads from a file is not in the probe.
+            Self::Exec(argv) => argv.join(" ").replace("=$(", " $(").replace("=\"$(", " $("),
         };
         // Redis, POP3, FTP, SMTP and IMAP log in with these words.
         let is_login = |word: &str| ["AUTH", "PASS", "LOGIN"].iter().any(|login| word.eq_ignore_ascii_case(login));
-        let logs_in = matches!(self, Self::Tcp { .. }) && text.split_whitespace().any(is_login);
+        let logs_in =
+            (matches!(self, Self::Tcp { .. }) || text.contains("redis-cli ")) && text.split_whitespace().any(is_login);
         logs_in || text.lines().any(|line| mask_conservatively(line) != line)
     }
 
@@ -206,6 +208,7 @@ mod tests {
             tcp("AUTH pw\r\nPING\r\n"),
             tcp("*2\r\n$4\r\nauth\r\n$2\r\npw\r\n"),
             exec("/usr/bin/redis-cli -a pw ping"),
+            exec("/usr/bin/redis-cli auth pw"),
             exec("/usr/bin/redis-cli --pass pw ping"),
             exec("/usr/bin/redis-cli -u redis://default:pw@127.0.0.1 ping"),
             exec("/usr/bin/mysqladmin -uprobe -ppw ping"),
@@ -220,7 +223,8 @@ mod tests {
             tcp("GET /login HTTP/1.1\r\n\r\n"),
             exec("/usr/bin/pg_isready -h 127.0.0.1 -p 5432"),
             exec("/nix/store/0c7k3xq1vz9bw4f8m2dh6ya5rjnsglpi-redis-7.2/bin/redis-cli -p 6380 ping"),
-            exec("/usr/bin/sh -c . /etc/zeta-bft/probes/redis && redis-cli ping | grep -x PONG"),
+            exec("/usr/bin/sh -c REDISCLI_AUTH=$(cat /etc/zeta-bft/probes/redis) redis-cli ping"),
+            exec("/usr/bin/sh -c case $(redis-cli ping 2>&1) in *PONG) ;; *WRONGPASS* | *NOAUTH*) exit 126 ;; esac"),
             http("http://127.0.0.1:8080/auth/health?full=1"),
         ] {
             assert!(!probe.has_secret(), "{probe:?}");

@@ -32,7 +32,7 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
                 section.skipped("lookout-unread", subject, ReportRejection::OtherBoot.to_string())
             }
             Err(ReportRejection::Unreadable(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-                section.skipped("lookout-unread", subject, "only root and the agents can read the collector's report")
+                section.skipped("lookout-unread", subject, "only root and the daemons can read the collector's report")
             }
             Err(rejection) => {
                 let text = format!("{rejection}; agents cannot see k3s's error log or detect empty key files");

@@ -306,9 +306,11 @@ impl UnmeasuredUsage {
     pub fn remedy_text(self, table: &str) -> String {
         match self {
             Self::Cost => {
-                format!("In the `limits` of {table}, add `usd_per_million_tokens = PRICE` or `tokens_per_day = COUNT`")
+                format!(
+                    "In the `limits` of {table}, add the key `usd_per_million_tokens` with your price, or the key `tokens_per_day`"
+                )
             }
-            Self::Tokens => format!("In the `limits` of {table}, add `ticks_per_day = COUNT`"),
+            Self::Tokens => format!("In the `limits` of {table}, add the key `ticks_per_day`"),
         }
     }
 }

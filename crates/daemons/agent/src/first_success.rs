@@ -3,7 +3,7 @@
 //! The record is in the agent's own directory, so a persona cannot lose it with its home.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, PoisonError};
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 use zeta_bft_host::files;
@@ -16,7 +16,8 @@ pub(crate) struct FirstSuccessRecord {
     content: String,
     /// What the record says, for the log.
     fact: &'static str,
-    saved: Arc<Once>,
+    /// Whether this process has last written or removed the file.
+    saved: Arc<Mutex<Option<bool>>>,
 }
 
 impl FirstSuccessRecord {
@@ -43,7 +44,7 @@ impl FirstSuccessRecord {
     }
 
     fn new(file: PathBuf, content: String, fact: &'static str) -> Self {
-        Self { file, content, fact, saved: Arc::new(Once::new()) }
+        Self { file, content, fact, saved: Arc::default() }
     }
 
     /// Whether the success is already recorded. A missing or unreadable file counts as no success.
@@ -53,15 +54,27 @@ impl FirstSuccessRecord {
         matches!(saved, Ok(Ok(content)) if content == self.content)
     }
 
-    /// Saves the record once, in the background, so that a slow disk delays no ping or probe.
     pub(crate) fn save(&self) {
-        let Self { file, content, fact, saved } = self.clone();
-        let write = move || {
-            if let Err(error) = write_record(&file, &content) {
-                tracing::warn!(path = %file.display(), %error, "cannot record that {fact}");
+        self.set_saved(true);
+    }
+
+    /// Removes the record, until the next success.
+    pub(crate) fn forget(&self) {
+        self.set_saved(false);
+    }
+
+    /// Makes each change once, in the background, so that a slow disk delays no ping or probe.
+    fn set_saved(&self, is_saved: bool) {
+        if self.saved.lock().unwrap_or_else(PoisonError::into_inner).replace(is_saved) == Some(is_saved) {
+            return;
+        }
+
+        let Self { file, content, fact, .. } = self.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = if is_saved { write_record(&file, &content) } else { files::remove(&file) } {
+                tracing::warn!(path = %file.display(), %error, "cannot record whether {fact}");
             }
-        };
-        saved.call_once(|| drop(tokio::task::spawn_blocking(write)));
+        });
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) mod warnings;
 use super::first_success::FirstSuccessRecord;
 use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
-use outcome::ProbeOutcome;
+use outcome::{ProbeFailure, ProbeOutcome};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -162,7 +162,6 @@ impl Prober {
         let mut challenge = None;
         let mut last_failure = None;
         let mut counted_key = None;
-        let mut reloaded_at = None;
         let mut passed_at = Timestamp::ZERO;
 
         loop {
@@ -207,7 +206,7 @@ impl Prober {
                 probed = probing => probed,
             };
 
-            reloaded_at = units.context(&self.subject).reloaded_at.or(reloaded_at);
+            let reloaded_at = units.context(&self.subject).reloaded_at;
             if outcome == ProbeOutcome::Passed {
                 passed_at = began;
             }
@@ -229,8 +228,11 @@ impl Prober {
                 None
             };
 
-            if outcome == ProbeOutcome::Passed && !streak.has_passed() {
-                self.first_pass.save();
+            match outcome {
+                ProbeOutcome::Passed => self.first_pass.save(),
+                // A restarted agent would not know of the reload.
+                ProbeOutcome::Failed(ProbeFailure::AfterReload, _) => self.first_pass.forget(),
+                _ => {}
             }
             streak.forget_silence_before(start);
             let status = streak.record(began, &outcome, excuse, &self.probe);
@@ -339,8 +341,12 @@ impl Prober {
         };
 
         // Only a command's output and a TCP reply are quoted.
-        let has_only_our_words =
-            matches!(target, ProbeTarget::Http { .. }) || last_failure.is_none() && *outcome == ProbeOutcome::Passed;
+        let has_only_our_words = match (target, outcome) {
+            (ProbeTarget::Http { .. }, _) => true,
+            (_, ProbeOutcome::Passed) => last_failure.is_none(),
+            (ProbeTarget::Tcp { .. }, ProbeOutcome::Failed(ProbeFailure::Dead | ProbeFailure::AfterReload, _)) => true,
+            _ => false,
+        };
         let observation = Observation { finding: view.clone(), has_only_our_words, ..Observation::default() };
         let before = self.results.lock_latest().insert(subject.clone(), (now, observation));
         let has_status_changed = before.is_none_or(|(_, before)| before.finding.row != view.row);

@@ -54,7 +54,7 @@ pub fn collector_settings(settings: &Settings) -> Vec<WatchedSubject> {
             unit,
             settings: k3s.observer(),
             place,
-            readers: own_text::agent_uids(&settings.policy).collect(),
+            readers: own_text::agent_uids(&settings.policy).chain(own_text::pager_uids(&settings.paths)).collect(),
         })
     });
     watched.collect()

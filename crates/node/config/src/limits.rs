@@ -87,7 +87,7 @@ fn unmeasured_under(
 
 /// What a member's own command does not report. A script is taken to run its vendor's CLI, as its output is read so.
 fn unreported_by_member(persona: &PersonaSettings) -> Option<UnmeasuredUsage> {
-    let cli = persona.likely_cli()?;
+    let Some(cli) = persona.likely_cli() else { return Some(UnmeasuredUsage::Tokens) };
     // The output format is known only if the command runs the CLI directly. A script may select any format.
     let is_direct = persona.work.ends_with_prompt || Harness::from_command(&persona.command).is_some();
     if is_direct && !cli.adapter().selects_json(&persona.command) {

@@ -47,6 +47,8 @@ pub(crate) struct RunQuery {
     /// Whether the run has not ended. Only its errors are then quoted.
     #[serde(default)]
     pub(crate) is_running: bool,
+    /// What its probe got, to be masked with the unit's secrets.
+    pub(crate) probe_line: Option<String>,
 }
 
 /// How a run ended, and what it logged. All text is masked.
@@ -61,6 +63,7 @@ pub(crate) struct CrashDetails {
     pub(crate) quoted: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub(crate) port_holder: Option<String>,
+    pub(crate) probe_line: Option<String>,
     /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
     #[serde(skip)]
     pub(crate) last_lines: Vec<String>,
@@ -95,7 +98,8 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
         log.usual_lines = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
     }
     let k3s_data = settings.k3s.get(&name).map(|k3s| k3s.data().to_owned());
-    log.mask(&read_unit_secrets(unit.to_owned(), k3s_data).await?);
+    let secrets = read_unit_secrets(unit.to_owned(), k3s_data).await?;
+    log.mask(&secrets);
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
@@ -116,6 +120,7 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
         error_line,
         quoted: quoted.unwrap_or_default(),
         port_holder: port::find_holder(unit, &log.text, &probe).await,
+        probe_line: run.probe_line.as_deref().map(|line| secrets.mask(line)),
         last_lines: masked_last_lines(&log.text),
         ..crash
     })

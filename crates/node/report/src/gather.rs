@@ -101,7 +101,7 @@ pub(crate) async fn query_sources(
     let TimedAnswer { value: crash, is_late: is_crash_late } = crash;
 
     let samples: Vec<_> = observations.iter().map(|observation| observation.finding.clone()).collect();
-    let finding = findings::agreed_finding(view, &samples);
+    let mut finding = findings::agreed_finding(view, &samples);
     let changes =
         findings::agreed_changes(view, &observations).filter(|_| findings::could_undo_help(view, assessment, &samples));
     let node_facts = observations.iter().take(1).flat_map(|observation| &observation.facts);
@@ -109,10 +109,13 @@ pub(crate) async fn query_sources(
     let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
     let runs_but_fails_probe = fails_probe && !has_exited && !is_looping;
     let probed_settings = if runs_but_fails_probe { settings.as_ref() } else { None };
-    let probed_run = match probed_settings {
-        Some(settings) => sources::read_running_errors(audience, settings, subject, limit).await,
-        None => None,
-    };
+    let mut probed_run = None;
+    if let Some((settings, finding)) = probed_settings.zip(finding.as_mut()) {
+        probed_run =
+            sources::read_running_errors(audience, settings, subject, finding.evidence_line.clone(), limit).await;
+        let masked = probed_run.as_mut().and_then(|run| run.probe_line.take());
+        finding.evidence_line = masked.or(finding.evidence_line.take());
+    }
 
     // A wrapper that is known to hang does not count as late, because its silence is the fault itself.
     let is_wrapper_late = are_ticks_late && assessment.reason != Some(Reason::PingSilent);
@@ -185,7 +188,7 @@ async fn run_timed<T>(limit: Duration, read: impl Future<Output = T>) -> TimedAn
 }
 
 fn run_details(
-    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: CrashDetails,
+    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines, .. }: CrashDetails,
 ) -> RunDetails {
     RunDetails { exit_code, signal, ended_ms: at_ms, error_line, error_line_kind: quoted, port_holder, last_lines }
 }

@@ -140,6 +140,7 @@ pub(super) async fn read_crash(
         invocation,
         since_ms: audience.paged_outage_start_ms(),
         is_running: false,
+        probe_line: None,
     };
 
     match audience {
@@ -164,6 +165,7 @@ pub(super) async fn read_running_errors(
     audience: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
+    probe_line: Option<String>,
     limit: Duration,
 ) -> Option<CrashDetails> {
     let invocation = Some(subject.incarnation.clone());
@@ -172,6 +174,7 @@ pub(super) async fn read_running_errors(
         invocation,
         since_ms: audience.paged_outage_start_ms(),
         is_running: true,
+        probe_line,
     };
 
     match audience {

@@ -32,7 +32,7 @@ fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let json = to_json(&overview).unwrap();
     let health = json["subjects"][0]["health"].as_str().unwrap().to_owned();
 
-    let metrics = WardenMetrics::new(&policy.clone().into(), &[], true);
+    let metrics = WardenMetrics::new(&policy, &[], true);
     metrics.set_view_gauges(&shown);
     let scrape = metrics.exposition().render(zeta_bft_net::exposition::ExpositionFormat::Text);
     let set = |line: &&str| line.starts_with("zeta_bft_subject_health{subject=\"otto\"") && line.ends_with(" 1");

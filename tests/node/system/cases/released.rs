@@ -248,7 +248,9 @@ fn endings_probes_and_pages_of_the_previous_release_are_known(stage: &'static St
             .map(|file| json(&node, file));
 
     end_as_the_recorded_run(&node)?;
+    // The line about `slow_start` is the upgrade step of 0.10.0.
     node.sh("set -e; sed -i 's|^ExecStart=.*|ExecStart=/bin/sleep infinity|' /etc/systemd/system/web.service
+        echo 'subjects.web.probe.slow_start = \"1s\"' >/etc/zeta-bft/conf.d/upgrade.toml; chmod 644 /etc/zeta-bft/conf.d/upgrade.toml
         touch /etc/pager-up; systemctl enable --now web k3s-agent; systemctl start zeta-bft.target")
         .expect_ok();
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);

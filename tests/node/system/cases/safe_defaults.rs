@@ -100,7 +100,7 @@ fn a_subjects_own_text_reaches_only_root_and_pages(stage: &'static Stage) -> Res
     };
     assert_eq!(sees("root")[..3], [true, true, false]);
     assert_eq!(sees("zeta-lior")[..3], [true, false, false]);
-    assert_eq!([sees("zeta-otto"), sees("nobody")], [[false, false, false, true]; 2]);
+    assert_eq!([sees("zeta-otto"), sees("daemon")], [[false, false, false, true]; 2]);
 
     let arguments = node.ask(&["cat", "/var/lib/zeta-bft-page/arguments"]);
     assert!(arguments.contains("lior") && !arguments.contains("salary"), "{arguments}");

@@ -128,11 +128,15 @@ fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
 /// Builds a connector that trusts the system's CAs, and also the file `ca`.
 fn tls_connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let system = rustls_native_certs::load_native_certs();
+    roots.add_parsable_certificates(system.certs);
     match ca {
         Some(ca) => add_ca_file(&mut roots, ca).map_err(|why| format!("cannot use `ca` {}: {why}", ca.display()))?,
         None if roots.is_empty() => {
-            return Err("this system has no CA bundle; install ca-certificates, or set `ca` in [page]".into());
+            let why = system.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            return Err(format!(
+                "found no CA bundle{why}; install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR, or set `ca` in [page]"
+            ));
         }
         None => {}
     }

@@ -4,7 +4,7 @@ use super::{FaultEvidence, FaultResponse};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_published::stuck::TimeoutNote;
-use zeta_bft_published::wrapper_notes::WrapperNotes;
+use zeta_bft_published::wrapper_notes::{SpentLimit, WrapperNotes};
 use zeta_bft_settings::duration::human_duration;
 use zeta_bft_untrusted as untrusted;
 
@@ -90,6 +90,9 @@ impl FaultResponse {
                 None => stall.to_string(),
             }),
             LineLabel::Idle => match idle {
+                _ if let Some(limit @ SpentLimit::Unmeasured(_)) = evidence.notes.spent_limit => {
+                    Some(format!("it runs no model, because {limit}"))
+                }
                 Some(idle) => Some(idle.to_string()),
                 None => quiet_interval.map(|interval| {
                     format!(

@@ -88,4 +88,11 @@ mod tests {
             assert_eq!(warned(samples), expected, "{case}");
         }
     }
+
+    #[test]
+    fn the_file_of_0_9_0_opens_whole() {
+        let stored = include_str!("../../../../../tests/fixtures/released/0.9.0/files/writable-disks.json");
+        let disks: WritableDisks = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&disks).unwrap(), stored);
+    }
 }

@@ -20,6 +20,8 @@ struct SkipRecord {
     since_ms: Option<u64>,
     /// The skipped turns since then, up to [`MIN_TURNS`].
     turns: u32,
+    /// The last turn that is counted, in nanoseconds since its boot.
+    last_turn_ns: Option<u64>,
 }
 
 /// Follows the turns of one subject.
@@ -28,8 +30,6 @@ pub(crate) struct SkipWatch {
     unit: String,
     file: PathBuf,
     record: Option<SkipRecord>,
-    /// The last skipped turn that is counted.
-    counted_skip: Option<Timestamp>,
 }
 
 impl SkipWatch {
@@ -37,7 +37,7 @@ impl SkipWatch {
         let file = paths.state().join(format!("agent-{agent}/skipped-{}.json", subject.as_str().replace('/', "@")));
         let stored = files::read_regular(&file, files::SMALL_FILE).ok();
         let record = stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { subject: subject.clone(), unit: unit.to_owned(), file, record, counted_skip: None }
+        Self { subject: subject.clone(), unit: unit.to_owned(), file, record }
     }
 
     /// Counts the job's last turn. If the record has changed, returns a blocking function that saves it.
@@ -47,15 +47,20 @@ impl SkipWatch {
         now_ms: u64,
     ) -> Option<impl FnOnce() -> std::io::Result<()> + use<>> {
         let before = self.record;
-        if context.skipped_at.is_none() && context.is_job && context.has_succeeded {
+        let turn_ns = context.skipped_at.map(Timestamp::as_nanos);
+        if turn_ns.is_none() && context.is_job && context.has_succeeded {
             self.record = Some(SkipRecord::default());
         }
         if let Some(record) = &mut self.record
-            && context.skipped_at.is_some()
-            && std::mem::replace(&mut self.counted_skip, context.skipped_at) != context.skipped_at
+            && turn_ns.is_some()
+            && turn_ns != record.last_turn_ns
+            && record.turns < MIN_TURNS
         {
-            *record =
-                SkipRecord { since_ms: record.since_ms.or(Some(now_ms)), turns: (record.turns + 1).min(MIN_TURNS) };
+            *record = SkipRecord {
+                since_ms: record.since_ms.or(Some(now_ms)),
+                turns: record.turns + 1,
+                last_turn_ns: turn_ns,
+            };
         }
 
         let changed = self.record.filter(|_| self.record != before)?;
@@ -72,7 +77,7 @@ impl SkipWatch {
             key: subject.to_string(),
             text: format!("{subject}'s job used to run, but its condition has skipped every turn for over a day")
                 .into(),
-            next_step: format!("`systemctl status {unit}` names the condition. This ends once a run succeeds."),
+            next_step: format!("This ends once a run succeeds. To find the condition, run `systemctl status {unit}`."),
             page: true,
             ..Warning::default()
         })
@@ -86,7 +91,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3600 * 1000;
 
-    /// Each turn is its hour, and whether the job ran. The node reboots before each.
+    /// Each turn is its hour, and whether the job ran. The agent restarts three times after each.
     fn warns_after(turns: &[(u64, bool)]) -> bool {
         let directory = tempfile::tempdir().unwrap();
         let paths = Paths::below(directory.path());
@@ -96,9 +101,8 @@ mod tests {
         for &(hour, has_run) in turns {
             let skipped_at = (!has_run).then_some(Timestamp::ZERO + Duration::from_hours(hour));
             let context = UnitContext { is_job: true, has_succeeded: has_run, skipped_at, ..UnitContext::default() };
-            let mut watch = open();
             for _ in 0..3 {
-                watch.observe(&context, hour * HOUR_MS).into_iter().for_each(|save| save().unwrap());
+                open().observe(&context, hour * HOUR_MS).into_iter().for_each(|save| save().unwrap());
             }
         }
         open().warning(turns.last().unwrap().0 * HOUR_MS).is_some()

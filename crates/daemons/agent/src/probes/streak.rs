@@ -61,10 +61,6 @@ impl FailureStreak {
         Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, rules }
     }
 
-    pub(super) fn has_passed(&self) -> bool {
-        self.has_passed
-    }
-
     /// Resets the failure count, as after the unit was restarted, stopped, frozen or reloaded. The start of a silence
     /// is kept, because frequent reloads would otherwise keep a hung service from being restarted.
     pub(super) fn reset_failures(&mut self) {
@@ -207,7 +203,7 @@ impl ProbeStatus {
             }
             Self::NotSinceReload => {
                 "The probe has not passed since a reload, so it causes no restart. If the service has \
-                moved to another port, run `zeta-bft guard` with a new probe."
+                moved to another port, give it a new probe."
                     .into()
             }
             Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),

@@ -30,8 +30,12 @@ pub(crate) async fn keep_published(
             tokio::task::spawn_blocking(|| save().inspect_err(|error| warn!(%error, "cannot record a job's turn")));
         }
 
-        let warnings =
-            watches.iter().filter_map(|watch| cannot_run_warning(&watch.subject, &results).or(watch.warning(now_ms)));
+        // A job that has failed, or that the operator has switched off, is reported as that.
+        let is_down = |subject| units.state(subject).is_some_and(|unit| !unit.is_running() || unit.stop_requested);
+        let warnings = watches.iter().filter_map(|watch| {
+            let of_job = || watch.warning(now_ms).filter(|_| !is_down(&watch.subject));
+            cannot_run_warning(&watch.subject, &results).or_else(of_job)
+        });
         board.set(PageCause::CheckFails, Some(warnings.collect()));
         if let Some(write) = board.take_pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));

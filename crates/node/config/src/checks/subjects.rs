@@ -423,9 +423,7 @@ fn read_budget<'a>(
 
     // An operator who has chosen a limit expects it to cover every repair.
     let is_hard_by_default = default.is_hard_cap || budget != default;
-    Ok(BudgetPolicy {
-        is_hard_cap: table.get(|budget| &budget.hard_cap).map_or(is_hard_by_default, |at| *at.value),
-        counts_preventive_runs: budget.per_day != default.per_day,
-        ..budget
-    })
+    let is_hard_cap = table.get(|budget| &budget.hard_cap).map_or(is_hard_by_default, |at| *at.value);
+    let budget = BudgetPolicy { is_hard_cap, ..budget };
+    Ok(BudgetPolicy { counts_preventive_runs: budget != default, ..budget })
 }

@@ -144,7 +144,7 @@ pub(super) struct ClockReadings {
 impl ClockReadings {
     /// Converts a systemd timestamp from `CLOCK_MONOTONIC` microseconds to `CLOCK_BOOTTIME`, by adding all the time
     /// spent suspended. The result is too late if a suspend came after the timestamp.
-    fn boot_time(self, micros: u64) -> Timestamp {
+    pub(super) fn boot_time(self, micros: u64) -> Timestamp {
         let suspended = self.boot.saturating_since(self.monotonic);
         Timestamp::from_nanos(micros.saturating_mul(1000)) + suspended
     }

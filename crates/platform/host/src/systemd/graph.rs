@@ -108,6 +108,8 @@ struct GraphUnit {
     job: Option<TrackedJob>,
     /// The latest ending, which may be that of an earlier run.
     ending: Option<RunEnding>,
+    /// When the last signal about a reload came, in monotonic microseconds. No property shows a past reload.
+    reloaded_at_us: Option<u64>,
     /// The properties when the unit was last seen down after a run.
     properties_after_run: Option<UnitProperties>,
 }
@@ -263,6 +265,9 @@ impl UnitGraph {
         // A signal that was sent before the last full read continues from the previous signal, not from that read.
         let changed_at = unit.properties.state_changed_at_us();
         let is_replayed = changed_at < changed_before;
+        if was_reloading || unit.properties.is_reloading() {
+            unit.reloaded_at_us = Some(changed_at);
+        }
         let previous_signal = unit.last_signalled_phase.replace((unit.properties.phase(), changed_at));
         if let Some((previous_phase, since)) = previous_signal
             && (since..=changed_before).contains(&changed_at)

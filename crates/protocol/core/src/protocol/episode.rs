@@ -73,8 +73,6 @@ pub struct RunningAction {
     pub output: Option<String>,
 }
 
-impl RunningAction {}
-
 /// A fault that a quorum has confirmed and that is waiting to be repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CertifiedFault {

@@ -29,7 +29,7 @@ pub struct UnitContext {
     pub has_succeeded: bool,
     /// When the unit's own condition skipped its last start, if it did and the unit is not failed.
     pub skipped_at: Option<Timestamp>,
-    /// When the last reload of the present run ended.
+    /// When the last reload that was seen ended.
     pub reloaded_at: Option<Timestamp>,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
     pub ran_out_of_time: bool,

@@ -41,8 +41,8 @@ pub struct Mount {
     pub free_inodes: u64,
     /// Total inodes; 0 if the file system does not count them.
     pub inodes: u64,
-    /// Whether the file system is read-only. Omitted when false, so that an older agent can parse the report.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Whether the file system is read-only.
+    #[serde(default)]
     pub read_only: bool,
 }
 

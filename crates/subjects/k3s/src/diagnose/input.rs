@@ -148,7 +148,7 @@ pub fn read_saved_log(mut input: impl BufRead) -> io::Result<SavedLog> {
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut pending_line = String::new();
     while read_bounded_line(&mut input, &mut bytes)?.is_some() {
-        let text = strip_controls(&UTF_8.decode_with_bom_removal(&bytes).0);
+        let text = strip_controls(&UTF_8.decode_with_bom_removal(&bytes).0).replace('\u{a0}', " ");
         for line in text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
             if is_wrapped_onto(&pending_line, line) {
                 pending_line = format!("{} {}", pending_line.trim_end(), line.trim_start());

@@ -202,12 +202,6 @@ impl UnitProperties {
         self.is_skipped().then(|| clocks.boot_time(self.last_start_attempt_at()))
     }
 
-    /// When the last reload of the present run ended. Nothing else changes the state of a service that stays active.
-    pub(in crate::systemd) fn reloaded_at(&self, clocks: ClockReadings) -> Option<Timestamp> {
-        let has_reloaded = self.phase() == UnitPhase::Up && self.state_changed_at > self.active_enter_at;
-        has_reloaded.then(|| self.state_changed_at(clocks))
-    }
-
     /// Whether `ExecCondition=` or a `Condition...=` refused the last start.
     pub(in crate::systemd) fn condition_failed(&self) -> bool {
         self.result() == Some(RunResult::ExecCondition)

@@ -318,7 +318,7 @@ impl UnitGraph {
             is_triggered: self.is_triggered(name, unit),
             has_succeeded: unit.properties.has_succeeded() || unit.properties.remains_without_process(),
             skipped_at: unit.properties.skipped_at(clocks).map(truncate_to_seconds),
-            reloaded_at: unit.properties.reloaded_at(clocks).map(truncate_to_seconds),
+            reloaded_at: unit.reloaded_at_us.map(|at| truncate_to_seconds(clocks.boot_time(at))),
             ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.properties.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
