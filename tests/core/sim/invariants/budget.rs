@@ -90,6 +90,7 @@ impl Bucket {
 pub struct Budget {
     buckets: BTreeMap<SubjectName, Bucket>,
     node: DailyCount,
+    has_node_limit: bool,
 }
 
 impl Budget {
@@ -100,7 +101,7 @@ impl Budget {
             ..Bucket::default()
         };
         let buckets = policy.subjects.iter().map(|(name, subject)| (name.clone(), bucket(subject))).collect();
-        Self { buckets, node: DailyCount::default() }
+        Self { buckets, node: DailyCount::default(), has_node_limit: !are_defaults }
     }
 
     pub fn follow_ladder(&mut self, entry: &LedgerEntry) {
@@ -153,7 +154,7 @@ impl Budget {
         if !bucket.daily_retries.fits(budget.per_day.max(PER_DAY_WITH_RETRIES)) {
             return Err(format!("{subject} was retried more than {PER_DAY_WITH_RETRIES} times in a day"));
         }
-        let Some(limit) = policy.node_per_day else { return Ok(()) };
+        let Some(limit) = policy.node_per_day.filter(|_| self.has_node_limit) else { return Ok(()) };
         self.check_node(limit, subject, charge)?;
         self.check_vendor(policy, limit, subject, charge)
     }

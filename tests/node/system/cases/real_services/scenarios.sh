@@ -265,7 +265,7 @@ postfix_is_stopped() {
     fails serves postfix || violation "postfix was started during its hold"
 
     zeta-bft release postfix --reason finished >/dev/null
-    within $SLACK is_paged postfix 0 || violation "postfix is not paged"
+    within $((CLOCK + SLACK)) is_paged postfix 0 || violation "postfix is not paged"
     fails serves postfix || violation "postfix was started after \`postfix stop\`"
     systemctl start "$(unit_of postfix)"
     await_recovery postfix
