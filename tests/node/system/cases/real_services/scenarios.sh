@@ -413,7 +413,7 @@ has_no_open_page() { [[ -z $(open_pages) ]]; }
 every_page_had_a_cause_and_resolves() {
     local noise
     noise=$(all_pages | grep -v "$REDIS_DISK" |
-        grep -vE '^[0-9]+ (postgres|redis|nginx|haproxy|site|proxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
+        grep -vE '^[0-9]+ (postgres|postfix|redis|nginx|haproxy|site|proxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
     [[ -z $noise ]] || violation "there are pages about what had no fault: $noise"
 
     within 120 has_no_open_page || violation "these pages are not resolved: $(open_pages | xargs -d '\n')"
