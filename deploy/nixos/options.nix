@@ -255,7 +255,7 @@ in
         webhookDigest = nullable types.bool "Whether the webhook gets the daily digest.";
         commandDigest = nullable types.bool "Whether the command gets the daily digest.";
         commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";
-        command = option strings [ ] "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
+        command = option strings [ ] "Runs for each page, with ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
         limit = nullable duration "The time limit of one delivery.";
         path = option packages [ ] "Packages to add to the command's PATH.";
       };
