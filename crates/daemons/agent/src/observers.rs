@@ -153,7 +153,8 @@ impl Observers {
             return;
         }
 
-        let (units, results) = (&agent.units, &self.probe_results);
+        let units = &agent.units;
+        let results = &self.probe_results;
         let unprobed =
             services().filter(|(_, service)| !service.rules.has_probe).map(|(name, _)| name.clone()).collect();
         tasks.spawn(probes::paused::watch(unprobed, units.clone(), results.clone(), agent.sender.clone()));

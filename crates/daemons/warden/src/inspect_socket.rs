@@ -191,7 +191,8 @@ impl InspectSocket {
     fn view_encoder(&self, request: &Request<v1::QuorumRequest>) -> impl Fn(NodeOverview) -> v1::QuorumView + use<> {
         let with_problems = request.get_ref().with_problems;
         let caller = calling_process(request).ok();
-        let (readers, policy) = (self.readers.clone(), Arc::clone(&self.committee.policy));
+        let readers = self.readers.clone();
+        let policy = Arc::clone(&self.committee.policy);
 
         move |overview| {
             let may_read = |name: &str| caller.is_some_and(|caller| readers.may_read(caller.uid, &policy, name));

@@ -175,7 +175,8 @@ impl SubjectCollector {
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
         let stale_mount = StaleMountWatch::new(data_dir.clone());
-        let (unit, data) = (watched.unit.clone(), data_dir.clone());
+        let unit = watched.unit.clone();
+        let data = data_dir.clone();
         let read_secrets = move || read_effective_settings("/".as_ref(), &unit, Some(&data)).secrets();
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place, pods);
         Self {
