@@ -289,12 +289,11 @@ spec:
             runbook_url: docs/operations.md#zetabftnodeerror
 
         # The warnings about the node's units, disks and cluster. The node counts its pages even if it has no destination for them.
-        # An unclean boot is counted before the first scrape, so after a long outage no increase shows it.
+        # An unclean boot is counted before the first scrape, so no increase shows it.
         - alert: ZetaBftNodeWarning
           expr: >-
-            increase(zeta_bft_pages_total{job="zeta-bft", daemon="warden", cause=~"unit_failed|disk_low|disk_read_only|unclean_boot|cluster_dns|k3s_tunnel|k3s_peer|k3s_rolled_back"}[1h]) > 0
-            or (zeta_bft_pages_total{job="zeta-bft", daemon="warden", cause="unclean_boot"} > 0
-            unless zeta_bft_pages_total{job="zeta-bft", daemon="warden", cause="unclean_boot"} offset 1h)
+            increase(zeta_bft_pages_total{job="zeta-bft", daemon="warden", cause=~"unit_failed|disk_low|disk_read_only|cluster_dns|k3s_tunnel|k3s_peer|k3s_rolled_back"}[1h]) > 0
+            or label_replace(zeta_bft_unclean_boot{job="zeta-bft", daemon="warden"} > 0, "cause", "unclean_boot", "", "")
           labels:
             namespace: "monitoring"
             severity: warning

@@ -342,11 +342,13 @@ tests:
               runbook_url: docs/operations.md#zetabftnodewarning
       - {alertname: ZetaBftNodeWarning, eval_time: 75m, exp_alerts: []}
 
-  - name: an unclean boot after a long outage fires for an hour
+  - name: an unclean boot after a long outage fires for an hour, and not again after a failed scrape
     interval: 1m
     input_series:
       - series: zeta_bft_pages_total{job="zeta-bft", daemon="warden", node="a", cause="unclean_boot"}
-        values: 0x9 _x70 1x80
+        values: 0x9 _x70 1x69 stale _x9 1x80
+      - series: zeta_bft_unclean_boot{job="zeta-bft", daemon="warden", node="a"}
+        values: 0x9 _x70 1x59 0x9 stale _x9 0x80
     alert_rule_test:
       - alertname: ZetaBftNodeWarning
         eval_time: 82m
@@ -356,6 +358,7 @@ tests:
               summary: "a: warned of unclean_boot in the last hour; run zeta-bft status there"
               runbook_url: docs/operations.md#zetabftnodewarning
       - {alertname: ZetaBftNodeWarning, eval_time: 145m, exp_alerts: []}
+      - {alertname: ZetaBftNodeWarning, eval_time: 215m, exp_alerts: []}
 
   - name: a member fires once no node reaches it, and an alarm at once
     interval: 1m

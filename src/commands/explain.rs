@@ -21,6 +21,7 @@ use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
 use warnings::SubjectWarning;
+use zeta_bft_causes::Cause;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
@@ -30,8 +31,7 @@ use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest,
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::ProblemKind;
-use zeta_bft_status::results::{RepairResults, SupersededSteps};
+use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::{JsonHistoryEntry, is_checkpoint, to_repair_entry};
 use zeta_bft_status::wording;
 
@@ -150,7 +150,7 @@ async fn print_explanation(
     paths: &Paths,
     about: &str,
     mut explanation: Explanation,
-    NodeOverview { view, results, problems: mut warnings, .. }: NodeOverview,
+    NodeOverview { view, problems: mut warnings, .. }: NodeOverview,
     detail: HistoryDetail,
     json: bool,
 ) -> Result<(), Failure> {
@@ -161,8 +161,8 @@ async fn print_explanation(
     explanation.looks.clone_from(&report.samples);
     warnings.retain(|problem| {
         let is_in_headline = response.summary_problem.as_ref() == Some(problem);
-        let is_warning = problem.kind.is_node_warning()
-            || matches!(problem.kind, ProblemKind::Credential | ProblemKind::CheckFails | ProblemKind::RolledBack);
+        let is_warning = problem.cause.is_subject_warning()
+            || matches!(problem.cause, Cause::K3sConfigRolledBack | Cause::K3sRolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let warnings = warnings::with_logs(paths, warnings);
@@ -181,7 +181,7 @@ async fn print_explanation(
     let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.with_display_name(entry.clone())).collect();
     let skipped = if is_past_episode { 0 } else { past::count_entries_before_recent_repairs(&named) };
     past::prepend_past_repairs(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
-    let named = with_results(named, &results);
+    let named = with_results(named, paths);
 
     let present = wording::summary_line(&response.summary, response.repair.clone());
     explanation.summary = if is_past_episode {
@@ -212,7 +212,7 @@ async fn print_explanation(
 
     let mut json = serde_json::to_value(ExplanationJson { explanation: &explanation, report: &report })?;
     json["receipts"] = receipts_json(&explanation.receipts)?;
-    json["subject"] = subject_json(&view, &subject)?;
+    json["subject"] = subject_json(&subject)?;
     if subject.kind == KindName::K3s {
         json["warnings"] = warnings.iter().map(SubjectWarning::to_json).collect();
     }
@@ -249,7 +249,7 @@ fn explain_from_journal(
     let mut explanation = Explanation::default();
     past::prepend_past_repairs(&mut explanation.timeline, &named, &recorded.approvals);
 
-    let named = with_results(named, &RepairResults::load(paths));
+    let named = with_results(named, paths);
     let subject = &named[0].subject;
     explanation.summary = if subject == about {
         format!("{subject}: present health unknown. These are its last repairs, from the journal.")
@@ -276,9 +276,9 @@ fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Va
 }
 
 /// Marks each executed step with whether it helped.
-fn with_results(actions: Vec<HistoryEntry>, results: &RepairResults) -> Vec<HistoryEntry> {
-    let superseded = SupersededSteps::from_history(actions.iter());
-    actions.into_iter().map(|entry| results.reword_outcome(entry, &superseded)).collect()
+fn with_results(actions: Vec<HistoryEntry>, paths: &Paths) -> Vec<HistoryEntry> {
+    let results = RepairResults::load(paths, actions.iter());
+    actions.into_iter().map(|entry| results.reword_outcome(entry)).collect()
 }
 
 /// One sentence on how a past episode went, from the last repair among `actions`.
@@ -440,7 +440,6 @@ mod tests {
             running_age_ms: Some(4_000),
             has_last_failed: Some(true),
             failure: Some(failure),
-            failing_since_ms: None,
         };
         let situation = SubjectSituation {
             view: &QuorumView { threshold: 2, ..QuorumView::default() },

@@ -26,7 +26,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::results::{RepairResults, SupersededSteps};
+use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::{HistoryLineParts, JsonHistoryEntry, RunbookRecord, is_checkpoint};
 
 /// The indent of an entry's continuation lines on a terminal.
@@ -112,7 +112,7 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
                 HistoryEvent::Action(entry) => Some(entry),
                 _ => None,
             });
-            print_events(&args, reader, &Hindsight::from_entries(&args, actions), paths)
+            print_events(&args, reader, &Hindsight::from_entries(paths, &args, actions), paths)
         }
         Err(error) => {
             let problem = format!("cannot read {}: {error}", journal.display());
@@ -125,7 +125,7 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             }
 
             let actions = block_on(recent_actions(paths, &args))?;
-            let hindsight = Hindsight::from_entries(&args, actions.iter());
+            let hindsight = Hindsight::from_entries(paths, &args, actions.iter());
             let code = print_events(&args, actions.into_iter().map(HistoryEvent::Action), &hindsight, paths)?;
             warn(&format!("showing recent repairs only: {problem}; {hint}"));
             Ok(code)
@@ -176,10 +176,10 @@ async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<HistoryEntry>,
     read_all(ask_warden_for_history(paths, args).await?).await.map_err(Silence::into_failure)
 }
 
-/// Asks the warden which steps are running, and whether the latest ones helped.
-fn ask_for_results(paths: &Paths, args: &Args) -> Result<NodeOverview, Failure> {
+/// Asks the warden which steps are running.
+fn ask_for_running_steps(paths: &Paths, args: &Args) -> Result<NodeOverview, Failure> {
     if args.offline || args.json {
-        return Ok(NodeOverview { results: RepairResults::load(paths), ..NodeOverview::default() });
+        return Ok(NodeOverview::default());
     }
     let overview = block_on(async { Ok(ask_overview(paths, QuorumRequest::default()).await) })?;
     Ok(overview.unwrap_or_default())
@@ -188,21 +188,23 @@ fn ask_for_results(paths: &Paths, args: &Args) -> Result<NodeOverview, Failure> 
 /// The facts about an entry that only later entries show: whether its step helped, and whether it is part of a series
 /// of retries.
 struct Hindsight {
-    superseded_steps: SupersededSteps,
+    results: RepairResults,
     retries: RetrySeries,
 }
 
 impl Hindsight {
-    /// Reads all `entries` to find the steps that a later one followed, and the series of retries that `args` selects.
-    fn from_entries<E: Borrow<HistoryEntry>>(args: &Args, entries: impl Iterator<Item = E>) -> Self {
+    /// Reads all `entries` to find the series of retries that `args` selects.
+    fn from_entries<E: Borrow<HistoryEntry>>(paths: &Paths, args: &Args, entries: impl Iterator<Item = E>) -> Self {
         let mut retries = RetrySeries::default();
-        let entries = entries.inspect(|entry| {
+        let mut entries = entries.inspect(|entry| {
             let entry: &HistoryEntry = entry.borrow();
             if args.passes_filters(Some(&entry.subject), &entry.at) {
                 retries.add(entry);
             }
         });
-        Self { superseded_steps: SupersededSteps::from_history(entries), retries }
+        let results = RepairResults::load(paths, entries.by_ref());
+        entries.for_each(drop);
+        Self { results, retries }
     }
 }
 
@@ -213,7 +215,7 @@ fn print_events(
     hindsight: &Hindsight,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
-    let NodeOverview { view, results, .. } = ask_for_results(paths, args)?;
+    let NodeOverview { view, .. } = ask_for_running_steps(paths, args)?;
     let mut printed = false;
     let mut gaps = Vec::new();
     let mut code = ExitCode::SUCCESS;
@@ -236,7 +238,7 @@ fn print_events(
                     };
                     folded
                         + &receipt_text(
-                            &results.reword_outcome(actions.with_display_name(entry), &hindsight.superseded_steps),
+                            &hindsight.results.reword_outcome(actions.with_display_name(entry)),
                             terminal,
                             "",
                         )

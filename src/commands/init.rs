@@ -4,6 +4,7 @@ use super::ask::{ask_overview, block_on, replace_controls};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{self as config, Settings, default_node_toml, roster};
 use zeta_bft_core::protocol::policy::Mode;
@@ -17,7 +18,7 @@ use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::outside::{self, PolkitRuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
-use zeta_bft_status::problems::{ProblemKind, Severity};
+use zeta_bft_status::problems::Severity;
 use zeta_bft_status::tracker;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -206,7 +207,7 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
             // Wait only for start-up problems above notice severity. A mere notice, such as a persona's unfinished
             // first tick, can last for minutes.
             let is_starting =
-                overview.problems.iter().any(|p| p.kind == ProblemKind::Starting && p.severity > Severity::Notice);
+                overview.problems.iter().any(|p| p.cause == Cause::Starting && p.severity > Severity::Notice);
             if !is_starting || clock::is_past(deadline) {
                 let more = if overview.problems.is_empty() { "" } else { "; see `zeta-bft status`" };
                 say!("\n{}: {}{more}", replace_controls(overview.status_text()), overview.totals_text());

@@ -18,8 +18,7 @@ use zeta_bft_core::wire::MAX_ATTESTATIONS;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::JitteredBackoff;
 use zeta_bft_net::grpc::tls::KeyHolder;
-use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
-use zeta_bft_status::health;
+use zeta_bft_net::v1::{QuorumRequest, SubjectView};
 use zeta_bft_status::overview::NodeOverview;
 
 /// Show the health of every subject, each agent's verdict, and how many votes can be lost.
@@ -115,7 +114,7 @@ fn to_json(overview: &NodeOverview) -> Result<serde_json::Value, Failure> {
     let view = &overview.view;
     let mut json = serde_json::to_value(view)?;
     let subjects = view.subjects.iter().take(MAX_ATTESTATIONS);
-    json["subjects"] = subjects.map(|subject| subject_json(view, subject)).collect::<Result<_, _>>()?;
+    json["subjects"] = subjects.map(subject_json).collect::<Result<_, _>>()?;
     json["starting"] = overview.is_starting().into();
     if overview.has_only_warnings() {
         json["only_warnings"] = true.into();
@@ -124,8 +123,8 @@ fn to_json(overview: &NodeOverview) -> Result<serde_json::Value, Failure> {
 }
 
 /// A subject of `view` as JSON, with its health.
-pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<serde_json::Value, Failure> {
-    let found = health::assess(view, subject);
+pub(super) fn subject_json(subject: &SubjectView) -> Result<serde_json::Value, Failure> {
+    let found = subject.assessment();
     let mut json = serde_json::to_value(subject)?;
     json["health"] = found.health.as_str().into();
     json["health_reason"] = found.reason.map(Reason::as_str).into();

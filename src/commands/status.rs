@@ -10,6 +10,7 @@ use super::names;
 use super::overview::{ask_warden_or_local_agent, exit_code};
 use super::terminal::{Terminal, Tone};
 use std::process::ExitCode;
+use zeta_bft_causes::Attention;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
@@ -17,8 +18,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
-use zeta_bft_status::attention::Attention;
-use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::{NodeOverview, off_personas_line};
 use zeta_bft_status::problems::{Problem, Severity, slowness};
 use zeta_bft_status::response::{LineLabel, error_text};
@@ -123,7 +123,7 @@ async fn status_from_overview(
     let view = &overview.view;
     let mut notes = Vec::new();
     if let Some(subject) = view.subjects.iter().find(|subject| Some(subject.name.as_str()) == wanted)
-        && health::assess(view, subject).health == Health::Ok
+        && subject.assessment().health == Health::Ok
     {
         let listed = ListedSubject { view, problems: &overview.problems, subject };
         let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, PATIENCE).await.response;
@@ -201,7 +201,7 @@ fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
         let tone = if problem.shown_severity() == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&replace_controls(&problem.text), 2)));
 
-        let since = problem.span().map(|span| span.since_text(now_ms));
+        let since = problem.span().map(|span| zeta_bft_status::span::since_text(span, now_ms));
         let action = match problem.attention() {
             Attention::NotNeeded => None,
             attention => Some(attention.text().to_owned()),

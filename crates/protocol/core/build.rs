@@ -25,15 +25,25 @@ const VIEWS: [&str; 12] = [
     "PageResult",
 ];
 /// The fields of [`VIEWS`] that the JSON output leaves out, or shows in another form.
-const NOT_IN_JSON: [&str; 4] = ["QuorumView.problem_list", "HoldView.unit", "Explanation.changes", "Explanation.facts"];
+const NOT_IN_JSON: [&str; 6] = [
+    "SubjectView.health_vendors",
+    "SubjectView.first_tick",
+    "QuorumView.problem_list",
+    "HoldView.unit",
+    "Explanation.changes",
+    "Explanation.facts",
+];
 /// The string fields that are an `OpenEnum` in Rust: message, field, and the enum's path in `protocol`.
-const OPEN_ENUMS: [(&str, &str, &str); 16] = [
+const OPEN_ENUMS: [(&str, &str, &str); 19] = [
     ("QuorumView", "status", "view::OverallStatus"),
     ("QuorumView", "mode", "policy::Mode"),
     ("SubjectView", "kind", "policy::KindName"),
     ("SubjectView", "state", "statement::StateName"),
     ("SubjectView", "fault_class", "evidence::FaultClass"),
     ("SubjectView", "held_by", "view::HeldBy"),
+    ("SubjectView", "health", "health::Health"),
+    ("SubjectView", "health_reason", "evidence::Reason"),
+    ("SubjectView", "first_tick", "health::FirstTick"),
     ("VerdictView", "verdict", "evidence::Verdict"),
     ("VerdictView", "fault_class", "evidence::FaultClass"),
     ("VerdictView", "evidence", "evidence::EvidenceStrength"),

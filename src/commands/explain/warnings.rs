@@ -1,8 +1,9 @@
 //! The warnings about a subject, with what root finds in the logs of failing workloads.
 
+use zeta_bft_causes::Cause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_report::crash::workloads;
-use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::problems::Problem;
 
 pub(super) struct SubjectWarning {
     problem: Problem,
@@ -11,7 +12,7 @@ pub(super) struct SubjectWarning {
 
 /// Turns `problems` into warnings. If root is asking, adds each failing workload's last error line.
 pub(super) fn with_logs(paths: &Paths, problems: Vec<Problem>) -> Vec<SubjectWarning> {
-    let has_workload = problems.iter().any(|problem| problem.kind == ProblemKind::Workload);
+    let has_workload = problems.iter().any(|problem| matches!(problem.cause, Cause::Workload | Cause::PodsUnreadable));
     let may_have_logs = has_workload && rustix::process::geteuid().is_root();
     let settings = if may_have_logs { zeta_bft_config::load(paths).ok() } else { None };
     let mut errors = settings.as_ref().map(workloads::last_errors).unwrap_or_default();

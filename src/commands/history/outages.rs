@@ -8,16 +8,13 @@ use serde::Serialize;
 use std::io::ErrorKind;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{
-    OutageEndReason, OutageRecord, RecordedOutage, RepairResult, SubjectHistory, UptimeState, stored_file,
-};
+use zeta_bft_outages::Boot;
+use zeta_bft_outages::{OutageEndReason, OutageRecord, RecordedOutage, RepairResult, SubjectHistory, UptimeState};
+use zeta_bft_published::outages::stored_file;
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_status::wording;
 
 /// The indent of an outage's continuation lines on a terminal.
 const INDENT: usize = 4;
@@ -135,7 +132,7 @@ pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
 }
 
 fn read_record(paths: &Paths) -> Result<OutageRecord, Failure> {
-    OutageRecord::read(paths).map_err(|error| {
+    zeta_bft_published::outages::read(paths).map_err(|error| {
         let hint = match error.kind() {
             ErrorKind::PermissionDenied => "run as root",
             ErrorKind::NotFound => "the warden begins the record when it starts; check --dir",
@@ -213,8 +210,7 @@ impl SubjectOutage<'_> {
     fn headline(&self) -> String {
         let outage = &self.outage;
         let times = if outage.merged > 0 { format!(" in {} outages", outage.count()) } else { String::new() };
-        let reason = outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason));
-        let cause = reason.map_or("no cause was confirmed", wording::reason_text);
+        let cause = zeta_bft_status::span::cause_text(outage).unwrap_or("no cause was confirmed");
 
         format!("{} down for {}{times}: {cause}", self.name, duration_text(outage.down_ms))
     }
@@ -255,7 +251,7 @@ fn render(
     for event in events {
         let line = match event {
             OutageOrBoot::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_record_current)),
-            OutageOrBoot::Boot(boot) => boot.text(),
+            OutageOrBoot::Boot(boot) => zeta_bft_status::problems::boots::boot_text(boot),
         };
         let line = format!("{}  {line}", rfc3339_s(event.start_ms() / 1000));
         text += &(terminal.wrap(&replace_controls(&line), INDENT) + "\n");

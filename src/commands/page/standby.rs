@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 use zeta_bft_backend::heartbeat;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, socket};
 use zeta_bft_paging::destination::Destination;
@@ -85,7 +86,7 @@ async fn send_heartbeats(paths: &Paths, secret_at_start: Option<SecretVersion>) 
             return None;
         }
 
-        let notice = Notice::one_off(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
+        let notice = Notice::one_off(Destination::Heartbeat, Cause::Heartbeat, "", clock::unix_ms());
         let result = super::deliver(&settings, notice).await.map_err(|failure| failure.to_line());
         socket::write_line(&mut warden, &result).await.ok()?;
         if result.is_err() {

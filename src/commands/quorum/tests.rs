@@ -4,9 +4,11 @@ mod health;
 
 use super::*;
 use crate::commands::overview::local_agents;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_net::v1::QuorumView;
 use zeta_bft_net::v1::{ActionView, PersonaView, VerdictView, VoteView};
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 fn render(view: &QuorumView) -> String {
     text::render(&NodeOverview { view: view.clone(), ..NodeOverview::default() }, None, Terminal::PIPE)
@@ -136,7 +138,7 @@ fn without_a_quorum_the_first_line_says_that_nothing_can_be_repaired() {
 
 #[test]
 fn without_the_warden_no_agent_is_blamed() {
-    let outage = Problem::new(ProblemKind::WardenDown, Severity::Error, "the warden is down", "Start it.");
+    let outage = Problem::new(Cause::WardenDown, Severity::Error, "the warden is down", "Start it.");
     let agent = KeyHolder::Agent(PersonaId::new("otto").unwrap());
     let text = text::render_without_warden(&view(), &agent, &outage, Terminal::PIPE);
 

@@ -4,6 +4,7 @@ use crate::commands::ask::replace_controls;
 use crate::commands::status::fold;
 use crate::commands::terminal::Terminal;
 use std::collections::BTreeSet;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
@@ -11,8 +12,8 @@ use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::{Problem, ProblemKind};
-use zeta_bft_status::results::RepairResults;
+use zeta_bft_status::problems::Problem;
+use zeta_bft_status::results::LastResults;
 use zeta_bft_status::{votes_missing, wording};
 
 /// The columns before the agents' verdicts.
@@ -86,7 +87,7 @@ fn note_lines(overview: &NodeOverview) -> Vec<String> {
     }
 
     let problems = fold::merge_missing_agents(&overview.problems, view);
-    let mut notes = NodeOverview::new(view.clone(), problems, RepairResults::default()).view.notes;
+    let mut notes = NodeOverview::new(view.clone(), problems, LastResults::default()).view.notes;
     notes.push("`zeta-bft status` has the details and next steps.".to_owned());
     notes
 }
@@ -99,12 +100,12 @@ fn render_paragraph(lines: &[String], terminal: Terminal) -> String {
 /// Describes whether a failure would be repaired now.
 fn repairability_text(overview: &NodeOverview) -> String {
     let view = &overview.view;
-    let has = |kinds: &[ProblemKind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
+    let has = |kinds: &[Cause]| overview.problems.iter().any(|problem| kinds.contains(&problem.cause));
     let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
     let lacks_quorum = view.vendors_live < view.threshold;
     let spare_votes = view.spare_votes();
 
-    if lacks_quorum || is_all_held || has(&[ProblemKind::Journal, ProblemKind::ExecutorDown]) {
+    if lacks_quorum || is_all_held || has(&[Cause::Journal, Cause::ExecutorDown]) {
         return "nothing can be repaired".to_owned();
     }
     if spare_votes < 0 {
@@ -117,10 +118,10 @@ fn repairability_text(overview: &NodeOverview) -> String {
         return "observe mode repairs nothing".to_owned();
     }
     let is_any_subject_held = view.subjects.iter().any(|subject| subject.held_by.is_some());
-    if is_any_subject_held || has(&[ProblemKind::Budget, ProblemKind::Hold]) {
+    if is_any_subject_held || has(&[Cause::Budget, Cause::Hold]) {
         return "repairs of some subjects are paused".to_owned();
     }
-    if has(&[ProblemKind::Freeze]) {
+    if has(&[Cause::Freeze]) {
         return "only a crash can be repaired".to_owned();
     }
 
@@ -170,7 +171,7 @@ fn subject_row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> V
 
     let mut cells = vec![
         safe_cell(&subject.name),
-        health::assess(view, subject).health.as_str().to_owned(),
+        subject.assessment().health.as_str().to_owned(),
         safe_cell(wording::repair_state_cell(subject)),
         subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
         subject.budget.to_string(),
@@ -189,11 +190,11 @@ pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
             vote.persona, vote.vendor, vote.fault_class, vote.age_ms
         ));
     }
-    lines.extend(last_repair_line(subject, &RepairResults::default()));
+    lines.extend(last_repair_line(subject, &LastResults::default()));
     lines.iter().map(|line| replace_controls(line)).collect()
 }
 
-fn last_repair_line(subject: &SubjectView, results: &RepairResults) -> Option<String> {
+fn last_repair_line(subject: &SubjectView, results: &LastResults) -> Option<String> {
     let last = subject.last_action.as_ref()?;
     let why = if last.outcome == ActionOutcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
     let outcome = wording::outcome_text(results.last_outcome_text(last));

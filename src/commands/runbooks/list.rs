@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_settings::platform::current_platform;
-use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::health::Health;
 use zeta_bft_status::runbooks::progress;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -139,7 +139,7 @@ fn assess(node: &WardenSnapshot<'_>, current: &RunbookStatus, as_root: bool) -> 
     }
 
     let subject_view = view.subjects.iter().find(|listed| listed.name == subject.as_str());
-    let is_healthy = subject_view.is_some_and(|listed| health::assess(view, listed).health == Health::Ok);
+    let is_healthy = subject_view.is_some_and(|listed| listed.assessment().health == Health::Ok);
     if is_healthy && current.runbook.preventive {
         return (RunbookState::Idle, "no quorum finds its precondition true".to_owned());
     }

@@ -1,8 +1,9 @@
 //! Shows a missing agent as one problem in text. JSON has separate problems for its vote, its unit and the repairs that
 //! it blocks.
 
+use zeta_bft_causes::Cause;
 use zeta_bft_net::v1::{PersonaView, QuorumView};
-use zeta_bft_status::problems::{self, Problem, ProblemKind};
+use zeta_bft_status::problems::{self, Problem};
 
 /// Merges the problems that each missing agent causes. If the state of the agent's unit is known, that problem supplies
 /// the text and the next step, because it is more specific than the missing vote.
@@ -10,26 +11,24 @@ pub(in crate::commands) fn merge_missing_agents(listed: &[Problem], view: &Quoru
     // A quarantine or a wrong configuration needs a step of its own, even once the agent runs again.
     let is_only_missing =
         |agent: &&PersonaView| !agent.live && !agent.quarantined && agent.policy_matches != Some(false);
-    let is_sole_cause = listed.iter().filter(|problem| problem.kind == ProblemKind::Agent).count() == 1;
+    let is_sole_cause = listed.iter().filter(|problem| problem.cause == Cause::Agent).count() == 1;
 
     let mut shown = listed.to_vec();
     for agent in view.personas.iter().filter(is_only_missing) {
         let name = format!("{}/agent", agent.persona);
         let is_missing_vote =
-            |problem: &Problem| problem.kind == ProblemKind::Agent && problem.key.as_ref() == Some(&agent.persona);
+            |problem: &Problem| problem.cause == Cause::Agent && problem.key.as_ref() == Some(&agent.persona);
         let Some(missing_vote) = take_first(&mut shown, is_missing_vote) else { continue };
 
         let unit_problem =
-            take_first(&mut shown, |problem| problem.kind.is_health() && problem.subject.as_ref() == Some(&name));
+            take_first(&mut shown, |problem| problem.cause.is_health() && problem.subject.as_ref() == Some(&name));
         let mut merged = match unit_problem {
-            Some(problem) if problem.kind != ProblemKind::Unknown => {
+            Some(problem) if problem.cause != Cause::Unknown => {
                 Problem { severity: problem.severity.max(missing_vote.severity), ..problem }
             }
             _ => missing_vote,
         };
-        if let Some(effect) =
-            take_first(&mut shown, |problem| is_sole_cause && problem.kind == ProblemKind::TooFewVotes)
-        {
+        if let Some(effect) = take_first(&mut shown, |problem| is_sole_cause && problem.cause == Cause::TooFewVotes) {
             merged.text = format!("{}. {}", merged.text.trim_end_matches('.'), effect.text);
         }
         shown.push(merged);
@@ -50,12 +49,12 @@ mod tests {
     use zeta_bft_status::problems::Severity;
 
     /// The texts and next steps that are shown while otto's agent is missing, and its unit's problem is of this kind.
-    fn shown(unit: ProblemKind, quarantined: bool) -> Vec<(String, String)> {
+    fn shown(unit: Cause, quarantined: bool) -> Vec<(String, String)> {
         let problem = |kind, text: &str| Problem::new(kind, Severity::Warning, text, format!("fix {text}"));
         let listed = [
-            Problem { key: Some("otto".into()), ..problem(ProblemKind::Agent, "vote") },
+            Problem { key: Some("otto".into()), ..problem(Cause::Agent, "vote") },
             problem(unit, "unit").with_subject("otto/agent"),
-            problem(ProblemKind::TooFewVotes, "repairs"),
+            problem(Cause::TooFewVotes, "repairs"),
         ];
         let otto = PersonaView { persona: "otto".into(), quarantined, ..PersonaView::default() };
         let view = QuorumView { personas: vec![otto], ..QuorumView::default() };
@@ -65,14 +64,14 @@ mod tests {
 
     #[test]
     fn a_missing_agent_is_one_problem_with_one_next_step() {
-        for unit in [ProblemKind::Stopped, ProblemKind::Failing] {
+        for unit in [Cause::Stopped, Cause::Failing] {
             assert_eq!(shown(unit, false), [("unit. repairs".into(), "fix unit".into())]);
         }
-        assert_eq!(shown(ProblemKind::Unknown, false), [("vote. repairs".into(), "fix vote".into())]);
+        assert_eq!(shown(Cause::Unknown, false), [("vote. repairs".into(), "fix vote".into())]);
     }
 
     #[test]
     fn a_stop_does_not_hide_a_quarantine() {
-        assert_eq!(shown(ProblemKind::Stopped, true).len(), 3);
+        assert_eq!(shown(Cause::Stopped, true).len(), 3);
     }
 }

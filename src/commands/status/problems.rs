@@ -3,6 +3,7 @@
 use super::since;
 use crate::commands::ask::{PATIENCE, Silence, ask_view};
 use std::sync::Arc;
+use zeta_bft_causes::Cause;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_doctor::start::StartAdvice;
 use zeta_bft_fleet::view::trouble::FleetProblem;
@@ -15,7 +16,7 @@ use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, unit_down_si
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::warden::WardenAbsence;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 use zeta_bft_status::wording;
 
 /// How many reports are collected at once. Each opens two connections to the warden, which allows each user 24.
@@ -40,7 +41,7 @@ async fn add_details(paths: Paths, overview: Arc<NodeOverview>, problem: Problem
     let NodeOverview { view, problems, .. } = &*overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
 
-    match (problem.kind, subject) {
+    match (problem.cause, subject) {
         (_, Some(subject)) if problem.can_use_subject_details() => {
             let report = SubjectReport::collect(
                 ReportAudience::Operator,
@@ -55,7 +56,7 @@ async fn add_details(paths: Paths, overview: Arc<NodeOverview>, problem: Problem
             };
             report.response.apply_to_problem(Problem { text, ..problem })
         }
-        (ProblemKind::Hold, _) => {
+        (Cause::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.
             let is_fleet_hold = view.holds.iter().any(wording::is_fleet_hold) && problem.subject.is_none();
             let placed = if is_fleet_hold { None } else { since::hold_start_ms(&paths, problem.subject.as_deref()) };
@@ -67,18 +68,16 @@ async fn add_details(paths: Paths, overview: Arc<NodeOverview>, problem: Problem
 
 /// The subjects that are not working according to one agent's view.
 pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
-    // Count every agent's last verdict, live or not. While the warden is down, the view does not mark the other agents
-    // as live, but their verdicts are still the best evidence.
+    // While the warden is down no agent counts as live, so there is no quorum. Any one's last verdict is the best evidence.
     let problem = |subject: &SubjectView| {
-        let threshold = 1;
-        let found = health::tally_verdicts(subject, threshold, |_| true);
-        let kind = match found.health {
-            Health::Ok | Health::Unknown => return None,
-            Health::Failing => ProblemKind::Failing,
-            Health::Blocked => ProblemKind::Blocked,
-            Health::Stopped => ProblemKind::Stopped,
-        };
-        let cause = found.reason.map_or("no cause given", wording::reason_text);
+        let (kind, verdict) =
+            subject.verdicts.iter().find_map(|verdict| match health::reported_health(subject, verdict) {
+                Health::Ok | Health::Unknown => None,
+                Health::Failing => Some((Cause::Failing, verdict)),
+                Health::Blocked => Some((Cause::Blocked, verdict)),
+                Health::Stopped => Some((Cause::Stopped, verdict)),
+            })?;
+        let cause = verdict.reason.known().map_or("no cause given", wording::reason_text);
         let text = format!("{}: {}: {cause} (unverified, from one agent's view)", subject.name, kind.as_str());
         Some(Problem { next_step: None, ..Problem::new(kind, Severity::Warning, text, "").with_subject(&subject.name) })
     };
@@ -94,12 +93,12 @@ pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option
     {
         let text = format!("this user may not connect to {}", paths.inspect_socket().display());
         let next_step = "Run this as root, or as the user that started `zeta-bft up`.";
-        return Problem::new(ProblemKind::NoAccess, Severity::Warning, text, next_step);
+        return Problem::new(Cause::NoAccess, Severity::Warning, text, next_step);
     }
     if paths.node_toml().try_exists().is_ok_and(|exists| !exists) {
         let text = format!("zeta-bft is not set up: {} does not exist", paths.node_toml().display());
         let next_step = "Try it with `zeta-bft up`, or set up a node with `zeta-bft init`.";
-        return Problem::new(ProblemKind::NotSetUp, Severity::Warning, text, next_step);
+        return Problem::new(Cause::NotSetUp, Severity::Warning, text, next_step);
     }
 
     let absence = match (&silence, paths.dir()) {
@@ -124,16 +123,16 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
         guests.map(|persona| persona.name.as_str()).filter(|name| posts::holds::is_held(paths, name, clock::unix_ms()));
     let problem = |name: &str| {
         let next_step = format!("When the work is done, run `zeta-bft release {name}`.");
-        Problem::new(ProblemKind::Hold, Severity::Notice, format!("{name} is held"), next_step).with_subject(name)
+        Problem::new(Cause::Hold, Severity::Notice, format!("{name} is held"), next_step).with_subject(name)
     };
     held.map(problem).collect()
 }
 
 /// Converts the fleet's problems to those of `status`, omitting those that `listed` already reports.
 pub(super) fn from_fleet_problems(fleet_problems: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
-    let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
+    let is_listed = |kind| listed.iter().any(|problem| problem.cause == kind && problem.subject.is_none());
     let to_problem = |fleet_problem: FleetProblem| {
-        Problem::new(ProblemKind::Fleet, Severity::Notice, fleet_problem.text, fleet_problem.next_step)
+        Problem::new(Cause::Fleet, Severity::Notice, fleet_problem.text, fleet_problem.next_step)
             .with_start(fleet_problem.since_ms)
     };
     fleet_problems

@@ -8,7 +8,7 @@
 //! `ZETA_BFT_ADVICE_SEEDS=200` sets the number of seeds, and `ZETA_BFT_SEED=123` runs one and prints its pages.
 
 mod k3s;
-mod page;
+pub mod page;
 
 use crate::number;
 use crate::outcomes::node::{plan, restarting};

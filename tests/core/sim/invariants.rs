@@ -23,6 +23,7 @@ use std::time::Duration;
 use testkit::protocol::pager::Sent;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::PageTrigger;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -31,7 +32,7 @@ use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Heartbeat, Receipt, ReceiptKind, StateName, Verified, VoteChoice};
 use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HeldBy, WardenView};
-use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, PageCause, RecoveredJournal};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, RecoveredJournal};
 use zeta_bft_core::protocol::why;
 
 const SECOND: u64 = 1_000_000_000;
@@ -454,7 +455,7 @@ impl Checker {
     /// Checks a page against what really happened. It may be about the journal only if that is `damaged`, and about
     /// another fault only if correct agents or systemd have shown one. [`testkit::protocol::pager`] checks the other rules.
     pub fn paged(&mut self, sent: &Sent, damaged: bool, world: u64) {
-        if sent.cause == PageCause::Journal && !damaged {
+        if sent.cause == Cause::Journal && !damaged {
             self.broken("S10", format_args!("the journal is not damaged: {:?}", sent.page));
         }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use testkit::protocol::pager::Sent;
 use testkit::protocol::runbook_node::{Move, Node, Setup};
 use testkit::rng::Rng;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{
     Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, JobTrouble, LastExit, Reason, RunLimit,
@@ -21,7 +22,7 @@ use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::{InvocationId, SubjectName};
-use zeta_bft_core::protocol::warden::{PageCause, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::warden::{ReplyTo, WardenInput};
 
 const SEEDS: u64 = 40;
 const SECONDS: u64 = 2400;
@@ -224,8 +225,7 @@ impl Run {
         self.unproven = if works || is_intended { 0 } else { self.unproven + 1 };
         self.blind = if heard().count() < 2 { self.blind + 1 } else { 0 };
         self.since_restart += 1;
-        if self.blind > LIMIT && self.since_restart > CATCH_UP && !self.node.pager.is_open_for_node(PageCause::NoQuorum)
-        {
+        if self.blind > LIMIT && self.since_restart > CATCH_UP && !self.node.pager.is_open_for_node(Cause::NoQuorum) {
             return Err(format!("too few agents have reported for {} s, with no page", self.blind));
         }
         self.since_covered = if self.blind >= 300 { 0 } else { self.since_covered + 1 };
@@ -324,7 +324,7 @@ fn an_enabled_unit_that_stays_stopped_gets_a_warning_after_an_hour_although_the_
             run.pass_a_second();
             paged_at.extend(run.node.pages.drain(..).map(|sent| (second / 10 * 10, sent.cause)));
         }
-        assert_eq!(paged_at, Vec::from_iter(is_own_stop.then_some((3600, PageCause::StillStopped))));
+        assert_eq!(paged_at, Vec::from_iter(is_own_stop.then_some((3600, Cause::StillStopped))));
         assert!(run.node.history.steps.is_empty(), "it is never started");
 
         run.toggle_hold();

@@ -34,13 +34,13 @@ use testkit::protocol::pager::Pager;
 use testkit::protocol::signatures::{Scheme, mix};
 use testkit::rng::Rng;
 use warden::{CrashPoint, Waiting};
-use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::evidence::Remedy;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{BootId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{Attempt, Warden, WardenEffect, WardenInput};
+use zeta_bft_outages::ClockReading;
 
 const MS: u64 = 1_000_000;
 const START: u64 = 10_000 * MS;

@@ -260,7 +260,7 @@ fn an_unknown_subject_or_reason_creates_no_new_metric_series() {
         kind: "APPROVE",
     });
     metrics.record_event(&WardenEvent::Equivocated { persona: PersonaId::new("mallory").unwrap() });
-    metrics.on_page("something new");
+    metrics.on_page(zeta_bft_causes::Cause::Other);
     let text = metrics.exposition().render(ExpositionFormat::Text);
     assert_eq!(text.lines().count(), before);
     let scrape = Scrape::read(&text);

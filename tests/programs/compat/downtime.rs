@@ -6,7 +6,7 @@ use std::fs;
 use testkit::whole::{assert_whole, contains, read_whole};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::outages::{OutageEndReason, OutageRecord};
+use zeta_bft_outages::{OutageEndReason, OutageRecord};
 
 const RECORD: &str = "state/warden/outages.json";
 
@@ -15,7 +15,7 @@ fn the_released_record_is_read_whole_and_listed_as_its_release_listed_it() {
     let node = Node::with_outage(V0_7);
     let released = V0_7.read("files/outages.json");
     fs::write(node.path(RECORD), &released).unwrap();
-    assert_whole(&OutageRecord::read_stored(&Paths::below(&node.path(""))).unwrap(), &released);
+    assert_whole(&zeta_bft_published::outages::read_stored(&Paths::below(&node.path(""))).unwrap(), &released);
 
     let today = json_lines(&node.stdout("history --outages --offline --json")).into();
     let listed = json_lines(&V0_7.read("files/outages.jsonl")).into();
@@ -32,11 +32,11 @@ fn an_upgraded_node_keeps_its_past_outages_and_ends_the_open_one() {
     assert_eq!(open.end, None);
 
     node.start_agents();
-    let end = || OutageRecord::read_published(&paths)?.subjects["vera"].outages.get(2)?.end;
+    let end = || zeta_bft_published::outages::read_published(&paths)?.subjects["vera"].outages.get(2)?.end;
     node.wait_for("the end of vera's outage", |_| end().is_some_and(|end| end.by == OutageEndReason::Recovery));
     node.stop();
 
-    let today = OutageRecord::read_stored(&paths).unwrap();
+    let today = zeta_bft_published::outages::read_stored(&paths).unwrap();
     let ended = &today.subjects["vera"].outages[2];
     assert_eq!((ended.start_ms, &ended.cause, ended.paged), (open.start_ms, &open.cause, true));
     assert_eq!(today.subjects["otto"].outages[0], released.subjects["otto"].outages[0]);

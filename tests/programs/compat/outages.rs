@@ -14,7 +14,6 @@ use zeta_bft_k3s::settings::discovery::K3sSetup;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_status::problems::disk::growth::DiskGrowth;
 use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
-use zeta_bft_status::results::RepairResults;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
@@ -72,7 +71,7 @@ fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_p
     fs::write(node.path("pager-up"), "").unwrap();
     node.start_agents();
     let await_page = |status: &str, cause: &str, text: &str| {
-        let notice = notices.iter().find(|notice| notice.topic.cause == cause).unwrap();
+        let notice = notices.iter().find(|notice| notice.topic.cause.as_str() == cause).unwrap();
         let start = format!("{status} {cause} {} ", zeta_bft_paging::notice::format_rfc3339(notice.started_ms));
         let is_the_page = |page: &str| page.starts_with(&start) && page.contains(text);
         node.wait_for(&format!("{start}{text}"), |_| node.read("pages").lines().any(is_the_page));
@@ -90,20 +89,33 @@ fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_p
 #[test]
 fn an_upgraded_node_still_knows_which_repairs_helped() {
     let mut node = Node::with_outage(V0_5);
-    let paths = Paths::below(&node.path(""));
-    let file = "state/warden/repair-results.json";
-    let released = node.read(file);
+    let assert_results = |node: &Node, option: &str| {
+        for (subject, result) in [("vera", "ran and helped"), ("lior", "ran but did not help")] {
+            let history = node.stdout(&format!("history {subject}{option}"));
+            assert!(history.contains(result), "{history}");
+        }
+    };
+    assert_results(&node, " --offline");
 
-    let results = RepairResults::load(&paths);
-    fs::remove_file(node.path(file)).unwrap();
-    results.save(&paths).unwrap();
-    assert_whole(&json(&node.read(file)), &released);
-
-    fs::write(node.path(file), released).unwrap();
     node.start_agents();
-    for (subject, result) in [("vera", "ran and helped"), ("lior", "ran but did not help")] {
-        let history = node.stdout(&format!("history {subject}"));
-        assert!(history.contains(result), "{history}");
+    node.wait_for("the import is stored", |_| {
+        node.read("state/warden/outages.json").contains(r#""has_imported":true"#)
+    });
+    fs::remove_file(node.path("state/warden/repair-results.json")).unwrap();
+    assert_results(&node, "");
+}
+
+#[test]
+fn an_upgraded_node_keeps_the_start_of_an_outage_that_has_paged() {
+    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9] {
+        let mut node = Node::with_outage(release);
+        let paged_ms = json(&node.read(PAGES))["alerts"][0]["outage"]["since_ms"].as_u64().unwrap();
+
+        node.start_agents();
+        let record = || zeta_bft_published::outages::read(&Paths::below(&node.path(""))).unwrap_or_default();
+        node.wait_for("the import", |_| record().has_imported);
+        let start_ms = record().subjects["lior"].outages.last().unwrap().start_ms;
+        assert!(start_ms.abs_diff(paged_ms) < 2000, "{start_ms}, but the page said {paged_ms}");
     }
 }
 

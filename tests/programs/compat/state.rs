@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::record::RetriesToday;
 use zeta_bft_harness::budget::{RunSpending, TokenPrice};
 use zeta_bft_harness::session_totals::SessionTotals;
 use zeta_bft_harness::{Classifier, Harness};
-use zeta_bft_published::outages::OutageRecord;
+use zeta_bft_outages::OutageRecord;
 use zeta_bft_published::persona_days::PersonaDays;
 use zeta_bft_published::runaway::RunawayTick;
 

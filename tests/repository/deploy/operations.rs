@@ -3,7 +3,7 @@
 use crate::shipped::{run, text, words};
 use std::collections::BTreeSet;
 use std::process::Command;
-use zeta_bft_warden::metrics::PAGE_CAUSE_LABELS;
+use zeta_bft_causes::Cause;
 
 /// Every substring that follows `before` and ends at `after`.
 fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
@@ -14,7 +14,7 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 fn the_manual_explains_every_page_cause_and_names_only_commands_that_exist() {
     let root = testkit::repository();
     let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
-    for cause in PAGE_CAUSE_LABELS {
+    for cause in Cause::of_pages().map(Cause::as_str) {
         assert!(page.lines().any(|line| line.starts_with(&format!("| `{cause}` | "))), "{cause} is not explained");
     }
     let help = text(&run(Command::new(testkit::program()).arg("--help")).stdout);

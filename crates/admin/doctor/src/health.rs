@@ -3,17 +3,17 @@
 
 use super::finding::{FindingLevel, NODE_WATCH_ID, ReportSection};
 use super::runtime::RESPONSE_TIMEOUT;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
-use zeta_bft_status::health;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
-const NOT_WORKING_KINDS: [ProblemKind; 3] = [ProblemKind::Failing, ProblemKind::NoGoodTick, ProblemKind::Blocked];
-const DISK_KINDS: [ProblemKind; 3] = [ProblemKind::Disk, ProblemKind::DiskLow, ProblemKind::DiskReadOnly];
+const NOT_WORKING_KINDS: [Cause; 3] = [Cause::Failing, Cause::NoGoodTick, Cause::Blocked];
+const DISK_KINDS: [Cause; 3] = [Cause::Disk, Cause::DiskLow, Cause::DiskReadOnly];
 
 /// Adds findings for the warden's `listed_problems`, and for each other subject whose last tick failed. The personas in
 /// `without_cli` already have a finding about their missing CLI, so they get no second one while they wait for it.
@@ -26,8 +26,7 @@ pub(super) async fn check(
 ) {
     let mut problems = listed_problems.to_vec();
     for subject in &view.subjects {
-        if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli_or_first_tick(view, subject)
-        {
+        if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli_or_first_tick(subject) {
             problems.retain(|problem| !is_health_problem_of(problem, subject));
             continue;
         }
@@ -44,7 +43,7 @@ pub(super) async fn check(
 
     // `runtime::check_agent_sessions` reports the agents' problems, each under an ID of its own.
     let others =
-        problems.iter().filter(|problem| problem.kind != ProblemKind::Agent && !DISK_KINDS.contains(&problem.kind));
+        problems.iter().filter(|problem| problem.cause != Cause::Agent && !DISK_KINDS.contains(&problem.cause));
     others.for_each(|problem| report_problem(problem, section));
     view.subjects.iter().for_each(|subject| report_exhausted_repairs(subject, section));
     report_if_no_persona_works(view, &problems, section);
@@ -54,20 +53,20 @@ pub(super) async fn check(
 pub(super) fn report_disk_problems(problems: &[Problem], section: &mut ReportSection) {
     problems
         .iter()
-        .filter(|problem| DISK_KINDS.contains(&problem.kind))
+        .filter(|problem| DISK_KINDS.contains(&problem.cause))
         .for_each(|problem| report_problem(problem, section));
 }
 
 /// Whether a persona is only waiting for its CLI to be installed, or for its first successful tick. No repair follows
 /// in either case.
-fn awaits_cli_or_first_tick(view: &QuorumView, persona: &SubjectView) -> bool {
-    let assessment = health::assess(view, persona);
+fn awaits_cli_or_first_tick(persona: &SubjectView) -> bool {
+    let assessment = persona.assessment();
     assessment.awaits_cli() || assessment.first_tick.is_some()
 }
 
 /// Whether `problem` is about the health of `subject`.
 fn is_health_problem_of(problem: &Problem, subject: &SubjectView) -> bool {
-    problem.kind.is_health() && problem.subject.as_ref() == Some(&subject.name)
+    problem.cause.is_health() && problem.subject.as_ref() == Some(&subject.name)
 }
 
 /// Adds the finding for one of the warden's problems.
@@ -80,23 +79,19 @@ fn report_problem(problem: &Problem, section: &mut ReportSection) {
         None => text,
     };
 
-    let (id, subject) = match problem.kind {
-        ProblemKind::Starting => return section.skipped("starting", subject, text),
-        ProblemKind::Failing => ("subject-failing", subject),
-        ProblemKind::NoGoodTick => ("tick-failed", subject),
-        ProblemKind::Blocked => ("subject-blocked", subject),
-        ProblemKind::Stopped => ("subject-stopped", subject),
-        ProblemKind::Unknown => ("subject-unknown", subject),
-        ProblemKind::Hold => ("repairs-paused", subject),
-        ProblemKind::Journal => ("repairs-paused", "warden"),
-        ProblemKind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
-        ProblemKind::CollectorDown => ("collector-down", subject),
-        ProblemKind::Unchecked => ("subject-unchecked", subject),
-        ProblemKind::DiskLow | ProblemKind::DiskReadOnly | ProblemKind::UnitFailed
-            if problem.severity < Severity::Error =>
-        {
-            (NODE_WATCH_ID, subject)
-        }
+    let (id, subject) = match problem.cause {
+        Cause::Starting => return section.skipped("starting", subject, text),
+        Cause::Failing => ("subject-failing", subject),
+        Cause::NoGoodTick => ("tick-failed", subject),
+        Cause::Blocked => ("subject-blocked", subject),
+        Cause::Stopped => ("subject-stopped", subject),
+        Cause::Unknown => ("subject-unknown", subject),
+        Cause::Hold => ("repairs-paused", subject),
+        Cause::Journal => ("repairs-paused", "warden"),
+        Cause::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
+        Cause::CollectorDown => ("collector-down", subject),
+        Cause::Unchecked => ("subject-unchecked", subject),
+        cause if cause.is_from_node_watch() && problem.severity < Severity::Error => (NODE_WATCH_ID, subject),
         _ => ("node-problem", subject),
     };
     section.push(finding_level(problem), id, subject, text, Some(fix_text(problem)));
@@ -105,15 +100,15 @@ fn report_problem(problem: &Problem, section: &mut ReportSection) {
 /// The level of the finding for `problem`. It decides `doctor`'s exit code, which is about the node's set-up, so a hold
 /// or a running repair does not count.
 fn finding_level(problem: &Problem) -> FindingLevel {
-    match (problem.kind, problem.shown_severity()) {
+    match (problem.cause, problem.shown_severity()) {
         // Crashes are still repaired without the collector, and earlier releases reported this as a warning.
-        (ProblemKind::CollectorDown, _) => FindingLevel::Warning,
+        (Cause::CollectorDown, _) => FindingLevel::Warning,
         (_, Severity::Error) => FindingLevel::Error,
-        (ProblemKind::Unknown, _) => FindingLevel::Skipped,
+        (Cause::Unknown, _) => FindingLevel::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
-        (ProblemKind::CheckFails, _) => FindingLevel::Warning,
-        (ProblemKind::DiskLow | ProblemKind::DiskReadOnly | ProblemKind::UnitFailed, _) => FindingLevel::Warning,
-        (ProblemKind::Hold | ProblemKind::Repair, _) | (_, Severity::Notice) => FindingLevel::Ok,
+        (Cause::CheckFails, _) => FindingLevel::Warning,
+        (cause, _) if cause.is_from_node_watch() => FindingLevel::Warning,
+        (Cause::Hold | Cause::Repair, _) | (_, Severity::Notice) => FindingLevel::Ok,
         (_, Severity::Warning) => FindingLevel::Warning,
     }
 }
@@ -150,10 +145,10 @@ fn report_exhausted_repairs(subject: &SubjectView, section: &mut ReportSection) 
 /// Reports an error if every persona is failing or blocked, which suggests a shared cause. A persona that lacks its CLI
 /// does not count as failing, because that cause is its own.
 fn report_if_no_persona_works(view: &QuorumView, problems: &[Problem], section: &mut ReportSection) {
-    let is_fault = |problem: &Problem| NOT_WORKING_KINDS.contains(&problem.kind) && !problem.is_down_under_hold();
+    let is_fault = |problem: &Problem| NOT_WORKING_KINDS.contains(&problem.cause) && !problem.is_down_under_hold();
     let is_listed =
         |persona| problems.iter().any(|problem| is_health_problem_of(problem, persona) && is_fault(problem));
-    let is_down = |persona| is_listed(persona) && !health::assess(view, persona).awaits_cli();
+    let is_down = |persona| is_listed(persona) && !persona.assessment().awaits_cli();
     let mut personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona).peekable();
 
     if personas.peek().is_some() && personas.all(is_down) {
@@ -166,13 +161,11 @@ fn report_if_no_persona_works(view: &QuorumView, problems: &[Problem], section: 
 mod tests {
     use super::*;
     use crate::finding::CheckGroup;
-    use zeta_bft_status::attention::Attention;
+    use zeta_bft_causes::Attention;
 
     #[test]
     fn a_listed_error_of_any_kind_is_an_error_with_its_next_step() {
-        for &kind in
-            ProblemKind::ALL.iter().filter(|kind| ![ProblemKind::Starting, ProblemKind::CollectorDown].contains(kind))
-        {
+        for &kind in Cause::ALL.iter().filter(|kind| ![Cause::Starting, Cause::CollectorDown].contains(kind)) {
             let mut section = ReportSection::new(CheckGroup::Runtime);
             report_problem(&Problem::new(kind, Severity::Error, "broken", "Mend it."), &mut section);
 
@@ -183,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_subject_that_is_held_and_down_is_a_warning() {
-        let down = Problem::new(ProblemKind::Failing, Severity::Error, "", "");
+        let down = Problem::new(Cause::Failing, Severity::Error, "", "");
         assert_eq!(finding_level(&Problem { attention: Some(Attention::IfUnintended), ..down }), FindingLevel::Warning);
     }
 
@@ -191,7 +184,7 @@ mod tests {
     fn the_disks_are_not_called_ok_beside_a_full_volume() {
         let mut section = ReportSection::new(CheckGroup::Disk).summed_up("free: plenty");
         report_disk_problems(
-            &[Problem::new(ProblemKind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")],
+            &[Problem::new(Cause::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")],
             &mut section,
         );
 
@@ -204,8 +197,8 @@ mod tests {
     fn a_hold_a_quota_and_a_lost_login_keep_their_released_exit_codes() {
         let of =
             |kind, attention| finding_level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
-        assert_eq!(of(ProblemKind::Hold, None), FindingLevel::Ok);
-        assert_eq!(of(ProblemKind::Blocked, Some(Attention::IfItLasts)), FindingLevel::Warning);
-        assert_eq!(of(ProblemKind::Blocked, Some(Attention::Needed)), FindingLevel::Error);
+        assert_eq!(of(Cause::Hold, None), FindingLevel::Ok);
+        assert_eq!(of(Cause::Blocked, Some(Attention::IfItLasts)), FindingLevel::Warning);
+        assert_eq!(of(Cause::Blocked, Some(Attention::Needed)), FindingLevel::Error);
     }
 }

@@ -109,12 +109,9 @@ pub(crate) struct FreeSpace {
 impl FreeSpace {
     /// Measures the file system that holds `path`.
     pub fn measure(path: &Path) -> Result<Self, FileReadError> {
-        let stat = rustix::fs::statvfs(path).map_err(std::io::Error::from)?;
-        Ok(Self {
-            bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-            files: (stat.f_files > 0).then_some(stat.f_favail),
-            read_only: stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
-        })
+        let space = zeta_bft_host::disks::DiskSpace::measure(path)?;
+        let files = (space.inodes.total > 0).then_some(space.inodes.free);
+        Ok(Self { bytes: space.bytes.free, files, read_only: space.looks_read_only })
     }
 }
 

@@ -16,7 +16,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::JitteredBackoff;
 use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
-use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 use zeta_bft_status::runbooks::{self, progress};
@@ -158,7 +158,7 @@ impl EventTracker {
         for subject in &view.subjects {
             self.update_hold(view, Some(&subject.name));
             self.update_repair(subject);
-            self.update_health(view, subject);
+            self.update_health(subject);
             self.update_pause(view, subject);
         }
         std::mem::take(&mut self.pending_lines)
@@ -219,9 +219,9 @@ impl EventTracker {
     }
 
     /// Queues a line if the subject's health has changed.
-    fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
+    fn update_health(&mut self, subject: &SubjectView) {
         let name = &subject.name;
-        let assessment = health::assess(view, subject);
+        let assessment = subject.assessment();
         let topic = StatusTopic::Health(name.clone());
         match assessment.health {
             // Health is briefly unknown after every start, so do not report it.

@@ -12,6 +12,7 @@ use super::rules::PageRule;
 use super::time::Moment;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::facts::SubjectFacts;
+use zeta_bft_outages::Downtime;
 
 /// The inputs of one step of the alerter.
 #[derive(Clone, Copy)]
@@ -26,8 +27,21 @@ pub(super) struct StepContext<'a> {
 impl<'a> StepContext<'a> {
     /// The subjects that are meant to run, which leaves out the personas that the configuration keeps stopped.
     pub(super) fn enabled_subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
-        let AlerterFacts { warden, node } = self.facts;
+        let AlerterFacts { warden, node, .. } = self.facts;
         warden.subjects.iter().filter(|subject| !node.turned_off_personas.contains(subject.name.as_str()))
+    }
+
+    pub(super) fn downtime(self, subject: &SubjectFacts) -> Option<&'a Downtime> {
+        self.facts.downtimes.get(subject.name.as_str())
+    }
+
+    /// When the wait of the subject's present bad spell began.
+    pub(super) fn spell_start(self, subject: &SubjectFacts) -> Option<Moment> {
+        Some(self.now.at_boot_time(self.downtime(subject)?.spells.present?.began))
+    }
+
+    pub(super) fn is_overdue(self, subject: &SubjectFacts) -> bool {
+        self.downtime(subject).is_some_and(|downtime| downtime.is_overdue)
     }
 
     pub(super) fn page_interval(self) -> Duration {

@@ -7,13 +7,13 @@ use super::conditions::StepContext;
 use super::full_disks::is_kubelets_disk;
 use super::notice::Topic;
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 
 /// How long a page about a full disk stays open after `DiskPressure` has ended.
 pub(super) const SETTLING_TIME: Duration = Duration::from_mins(2);
 
 fn is_disk_pressure(topic: &Topic) -> bool {
-    topic.known_cause() == Some(PageCause::NodeCondition) && topic.reason.as_deref() == Some("DiskPressure")
+    topic.cause == Cause::NodeCondition && topic.reason.as_deref() == Some("DiskPressure")
 }
 
 /// Whether the Node has `DiskPressure`, and the alert `topic` is about that or about the kubelet's full disk.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::warden::facts as core;
+use zeta_bft_outages::Downtimes;
 
 #[derive(Clone, Debug, Default)]
 pub struct AlerterSettings {
@@ -23,6 +24,7 @@ pub struct AlerterSettings {
 #[derive(Clone, Copy, Debug)]
 pub struct AlerterFacts<'a> {
     pub warden: &'a core::WardenFacts,
+    pub downtimes: &'a Downtimes,
     pub node: &'a NodeFacts,
 }
 

@@ -8,10 +8,10 @@
 
 use super::conditions::StepContext;
 use super::good_runs::GoodRuns;
-use super::rules::DEFAULT_CALM;
 use super::time::Moment;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use zeta_bft_causes::DEFAULT_CALM;
 use zeta_bft_core::protocol::warden::facts::{Fault, SubjectFacts};
 
 const CALM_GROWTH_FACTOR: u32 = 6;

@@ -5,9 +5,9 @@
 use super::conditions::StepContext;
 use super::notice::Topic;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::warden::PageCause;
 
 /// The kubelet keeps `DiskPressure` for 5 minutes after space is freed.
 pub(super) const PRESSURE_AFTERMATH: Duration = Duration::from_mins(10);
@@ -41,19 +41,15 @@ impl<'a> DiskReport<'a> {
         let subject = topic.subject.as_deref();
         let is_k3s = |name| context.facts.warden.subject(name).is_some_and(|facts| facts.kind == SubjectKind::K3s);
 
-        Some(match (topic.known_cause()?, topic.reason.as_deref()) {
-            (PageCause::DiskFull, mount_point) => Self::Full(mount_point?),
-            (PageCause::Journal, _) => Self::Journal,
-            (PageCause::Environment, _) if is_blocked_by_full_disk(topic) && is_k3s(subject?) => {
-                Self::K3sBlocked(subject?)
-            }
-            (PageCause::Environment, _) if is_blocked_by_full_disk(topic) => Self::Persona(subject?),
-            (PageCause::Stalled, _) => Self::Persona(subject?),
-            (PageCause::NodeCondition, Some("DiskPressure")) | (PageCause::Workload, Some("evictions")) => {
-                Self::Pressure
-            }
-            (PageCause::EvictionNear, Some(key)) if key.starts_with('/') => Self::EvictionNear(key),
-            (PageCause::DiskLow, mount_point) => Self::Low(mount_point?),
+        Some(match (topic.cause, topic.reason.as_deref()) {
+            (Cause::Disk, mount_point) => Self::Full(mount_point?),
+            (Cause::Journal, _) => Self::Journal,
+            (Cause::Environment, _) if is_blocked_by_full_disk(topic) && is_k3s(subject?) => Self::K3sBlocked(subject?),
+            (Cause::Environment, _) if is_blocked_by_full_disk(topic) => Self::Persona(subject?),
+            (Cause::Stalled, _) => Self::Persona(subject?),
+            (Cause::NodeCondition, Some("DiskPressure")) | (Cause::Workload, Some("evictions")) => Self::Pressure,
+            (Cause::EvictionNear, Some(key)) if key.starts_with('/') => Self::EvictionNear(key),
+            (Cause::DiskLow, mount_point) => Self::Low(mount_point?),
             _ => return None,
         })
     }
@@ -82,9 +78,8 @@ impl<'a> DiskReport<'a> {
             Self::Full(mount_point) => Some(mount_point),
             Self::Journal => {
                 let mount_point = node.disks.as_ref()?.journal.as_deref()?;
-                let is_full = |topic: &Topic| {
-                    topic.known_cause() == Some(PageCause::DiskFull) && topic.reason.as_deref() == Some(mount_point)
-                };
+                let is_full =
+                    |topic: &Topic| topic.cause == Cause::Disk && topic.reason.as_deref() == Some(mount_point);
                 let is_listed_as_full = node.listed_problems.iter().any(|listed| is_full(&listed.topic));
                 is_listed_as_full.then_some(mount_point)
             }
@@ -99,11 +94,11 @@ impl<'a> DiskReport<'a> {
 
 /// Whether the page says that a subject is blocked by a full disk.
 pub(super) fn is_blocked_by_full_disk(topic: &Topic) -> bool {
-    topic.known_cause() == Some(PageCause::Environment) && topic.reason.as_deref() == Some(Reason::DiskFull.as_str())
+    topic.cause == Cause::Environment && topic.reason.as_deref() == Some(Reason::DiskFull.as_str())
 }
 
 pub(super) fn is_full_disk(topic: &Topic) -> bool {
-    is_blocked_by_full_disk(topic) || topic.known_cause() == Some(PageCause::DiskFull)
+    is_blocked_by_full_disk(topic) || topic.cause == Cause::Disk
 }
 
 /// For how long after its resolution the page `source` inhibits `target`. `None` unless both are about one file system.

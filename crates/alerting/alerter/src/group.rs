@@ -2,21 +2,20 @@
 
 use super::conditions::{self, Condition, Readiness, StepContext};
 use super::disk_pressure;
-use super::downtime::{CATCH_UP_TIME, Downtime};
 use super::flapping::{CalmPeriod, RecentResolutions, UPTIME_FACTOR};
 use super::good_runs::GoodRuns;
-use super::notice::{DuePage, Notice, PageSeverity, PageTrigger, Topic};
+use super::notice::{DuePage, Notice, PageTrigger, Topic};
 use super::page_history::{MIN_FAULT_AGE, PageHistory, SubjectTrouble};
-use super::rules::{DAY, DEFAULT_CALM, RuleSelector};
-use super::spells::SpellTally;
+use super::rules::{DAY, RuleSelector};
 use super::time::Moment;
 use super::waits::ConditionWaits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use zeta_bft_causes::{DEFAULT_CALM, PageSeverity};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{NextAction, SubjectFacts, SubjectHealth};
+use zeta_bft_core::protocol::warden::facts::{SubjectFacts, SubjectHealth};
+use zeta_bft_outages::{CATCH_UP_TIME, OutageSpan};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -35,7 +34,7 @@ impl GroupKey {
 }
 
 fn rule_selector(topic: &Topic) -> RuleSelector<'_> {
-    RuleSelector::new(topic.known_cause().unwrap_or(PageCause::Other), topic.subject.is_some())
+    RuleSelector::new(topic.cause, topic.subject.is_some())
 }
 
 /// A topic that has paged, and is not resolved.
@@ -50,12 +49,12 @@ pub(super) struct Alert {
 /// One problem from its first sign to its resolved notice: its waits, its open alerts and what they have said.
 #[derive(Clone, Debug)]
 pub(super) struct AlertGroup {
-    /// When the problem began. While an alert is open, neither a hold nor a stop changes it.
+    /// When the problem began. For a subject, this is only when the wait of its last bad spell began.
     pub(super) since: Option<Moment>,
     /// Since when it has seemed to be over, while its condition lasted. The resolved notice gives that time.
     ending_since_ms: Option<u64>,
-    /// Empty unless the group is a subject's.
-    pub(super) downtime: Downtime,
+    /// The start that the first of the open pages gave, in Unix milliseconds.
+    pub(super) first_paged_start_ms: Option<u64>,
     /// The newest page comes last.
     pub(super) alerts: Vec<Alert>,
     pub(super) history: PageHistory,
@@ -73,7 +72,7 @@ impl AlertGroup {
         Self {
             since: None,
             ending_since_ms: None,
-            downtime: Downtime::default(),
+            first_paged_start_ms: None,
             alerts: Vec::new(),
             history: PageHistory::default(),
             last_resolved: None,
@@ -124,9 +123,7 @@ impl AlertGroup {
     pub(super) fn is_worth_keeping(&self, context: StepContext<'_>) -> bool {
         let may_still_inhibit =
             self.last_resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.page_interval());
-        let may_return = self.downtime.has_history()
-            || self.recent_resolutions.was_resolved_recently(context)
-            || self.daily_page_at.is_some();
+        let may_return = self.recent_resolutions.was_resolved_recently(context) || self.daily_page_at.is_some();
         self.has_open_alert() || self.since.is_some() || !self.waits.is_empty() || may_still_inhibit || may_return
     }
 
@@ -159,7 +156,7 @@ impl AlertGroup {
         let is_outage = subject.is_some_and(|subject| {
             subject.health == SubjectHealth::Down
                 || subject.failing_agent_restarts().is_some()
-                || self.downtime.is_overdue(context, subject)
+                || context.is_overdue(subject)
         });
         let trouble = SubjectTrouble { is_outage, fault: subject.and_then(SubjectFacts::present_fault) };
         let needs_person = conditions.iter().any(|condition| self.history.would_ask_for_person(condition));
@@ -174,7 +171,7 @@ impl AlertGroup {
         notices.extend(self.take_diagnosis_update(context));
     }
 
-    /// Updates when the subject's outage began, and what the subject must show before its page is resolved: a run that
+    /// Updates what the subject must show before its page is resolved: a run that
     /// outlasts those of its crash loop, or a job's good runs.
     fn track_subject(&mut self, context: StepContext<'_>, subject: &SubjectFacts) {
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
@@ -195,11 +192,7 @@ impl AlertGroup {
             self.calm.good_runs.update(subject);
         }
 
-        // An open alert, or a stop by a repair step, keeps the start that is already known.
-        let start = self.downtime.spell_start();
-        let is_stopped_by_repair =
-            matches!(subject.health, SubjectHealth::Stopped { .. }) && subject.next_action != NextAction::Nothing;
-        self.since = if self.has_open_alert() || is_stopped_by_repair { self.since.or(start) } else { start };
+        self.since = context.spell_start(subject).or(self.since.filter(|_| self.has_open_alert()));
     }
 
     /// Passes the subject's latest error line to the page history.
@@ -217,9 +210,6 @@ impl AlertGroup {
 
     /// Updates the start and the end of a problem that is not a subject's outage.
     fn track_problem(&mut self, context: StepContext<'_>, conditions: &[Condition]) {
-        // The group may be that of a subject which is no longer configured.
-        self.downtime = Downtime::default();
-
         let Some(condition) = conditions.first() else {
             // What an earlier warden saw may take a while to be listed again.
             let may_return =
@@ -272,10 +262,13 @@ impl AlertGroup {
         let topics: Vec<_> =
             self.alerts.extract_if(.., |alert| alert.over_since.is_some()).map(|alert| alert.topic).collect();
         self.last_resolved = Some((now, topics.clone()));
-        let spells = self.downtime.tally.and_then(SpellTally::spells_if_several);
+        let downtime = subject.and_then(|subject| context.downtime(subject));
+        let ended =
+            downtime.zip(self.first_paged_start_ms).and_then(|(downtime, from_ms)| downtime.ended_since(from_ms));
+        let spells = ended.filter(|(_, count)| *count > 1).map(|(spells, _)| spells);
         if !self.has_open_alert() {
             self.since = None;
-            self.downtime.tally = None;
+            self.first_paged_start_ms = None;
             self.waits.forget(&topics);
             self.recent_resolutions.record(
                 context,
@@ -307,12 +300,17 @@ impl AlertGroup {
     ) -> Option<DuePage> {
         let now = context.now;
         let (trigger, condition) = self.choose_page(context, conditions)?;
+        let downtime = subject.and_then(|subject| context.downtime(subject));
+        let has_other_cause = self.history.has_unpaged_change() || self.history.error_lines.has_unquoted();
         self.history.record_page(context, trigger, condition, conditions);
         if matches!(trigger, PageTrigger::First | PageTrigger::Changed) {
             self.calm.for_returns = self.recent_resolutions.calm_time(context, self.history.paged_trouble.fault);
         }
         if trigger == PageTrigger::First {
-            self.calm.at_least = self.downtime.longest_good_spell().saturating_mul(UPTIME_FACTOR);
+            let resolved_at = self.recent_resolutions.0.last().map(|last| last.at.boot_time()).unwrap_or_default();
+            let good_spell = downtime.and_then(|downtime| downtime.spells.longest_good_spell(resolved_at));
+            // A bad spell includes the time that its recovery took.
+            self.calm.at_least = good_spell.map_or(Duration::ZERO, |time| (time + DEFAULT_CALM) * UPTIME_FACTOR);
             self.calm.good_runs = GoodRuns::new(self.recent_resolutions.was_resolved_recently(context));
         }
         self.daily_page_at = rule_selector(&condition.topic).is_once_a_day().then_some(now);
@@ -327,25 +325,16 @@ impl AlertGroup {
         let severity = replaced.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
         self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
-        // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
-        let since = self.began();
-        let is_only_noticed = match subject {
-            Some(_) => self.downtime.current_spell.map_or(self.since.is_none(), |spell| spell.is_only_noticed),
-            None => !condition.is_start_known,
-        };
-        if subject.is_none_or(|subject| !matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)) {
-            self.since = Some(since);
+        // A subject that works, and only needs attention, has no outage.
+        let span = downtime.and_then(|downtime| downtime.span).unwrap_or_else(|| OutageSpan {
+            is_only_noticed: !condition.is_start_known,
+            ..OutageSpan::unbroken(self.began().unix_ms)
+        });
+        if subject.is_none() {
+            self.since = Some(self.began());
         }
-        let earlier = self.downtime.spells_before(since);
-        Some(DuePage {
-            topic,
-            trigger,
-            severity,
-            since_ms: since.unix_ms,
-            is_only_noticed,
-            earlier_spells: earlier,
-            needs_person: condition.needs_person,
-        })
+        self.first_paged_start_ms.get_or_insert(span.start_ms());
+        Some(DuePage { topic, trigger, severity, span, has_other_cause, needs_person: condition.needs_person })
     }
 
     /// The condition that pages now, if any, and why. Without an open alert, that is the first one that is due. With

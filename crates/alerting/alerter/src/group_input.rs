@@ -1,7 +1,6 @@
 //! Sorts the conditions into groups.
 
 use super::conditions::{Condition, StepContext, node_conditions, subject_conditions};
-use super::downtime::Downtime;
 use super::group::{AlertGroup, GroupKey};
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::warden::facts::SubjectFacts;
@@ -15,10 +14,10 @@ pub(super) struct GroupInput<'a> {
     pub(super) subject: Option<&'a SubjectFacts>,
 }
 
-/// Returns the input of each group that exists or that the facts call for. It also updates each subject's downtime.
+/// Returns the input of each group that exists or that the facts call for.
 pub(super) fn prepare_group_inputs<'a>(
     context: StepContext<'a>,
-    groups: &mut BTreeMap<GroupKey, AlertGroup>,
+    groups: &BTreeMap<GroupKey, AlertGroup>,
 ) -> Vec<GroupInput<'a>> {
     let mut inputs: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
     for condition in node_conditions(context) {
@@ -31,17 +30,8 @@ pub(super) fn prepare_group_inputs<'a>(
 
     for subject in context.enabled_subjects() {
         let key = GroupKey::Subject(subject.name.to_string());
-        if subject.outage.is_some() {
-            groups.entry(key.clone()).or_insert_with(|| AlertGroup::new(context.now));
-        }
-        if let Some(group) = groups.get_mut(&key) {
-            group.downtime.update(context, subject, !group.alerts.is_empty());
-        }
-
-        let downtime = groups.get(&key).map(|group| &group.downtime);
-        let is_overdue = downtime.is_some_and(|downtime| downtime.is_overdue(context, subject));
-        let conditions = subject_conditions(context, subject, downtime.and_then(Downtime::spell_start), is_overdue);
-        if downtime.is_some() || !conditions.is_empty() {
+        let conditions = subject_conditions(context, subject);
+        if groups.contains_key(&key) || subject.outage.is_some() || !conditions.is_empty() {
             inputs.insert(key, (conditions, Some(subject)));
         }
     }

@@ -8,12 +8,12 @@ use super::full_disks::{self, PRESSURE_AFTERMATH};
 use super::group::{AlertGroup, GroupKey};
 use super::group_input::GroupInput;
 use super::notice::Topic;
-use super::rules::{DAMAGED, DEFAULT_CALM, EndEvidence, RuleSelector};
+use super::rules::{DAMAGED, RuleSelector};
 use super::time::Moment;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_causes::{Cause, DEFAULT_CALM, EndEvidence};
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::RunHistory;
 
 /// An eviction is listed for 30 minutes.
@@ -28,9 +28,9 @@ const PEER_LISTED_WITHIN: Duration = Duration::from_mins(15);
 /// The order in which groups are stepped. A cause comes before its effects, in case both are due at once.
 pub(super) fn step_order(input: &GroupInput<'_>) -> u8 {
     match &input.key {
-        GroupKey::Problem(topic) => match topic.known_cause() {
-            Some(PageCause::Journal | PageCause::JournalWaits | PageCause::DiskFull) => 0,
-            Some(PageCause::NoQuorum) => 1,
+        GroupKey::Problem(topic) => match topic.cause {
+            Cause::Journal | Cause::JournalWaits | Cause::Disk => 0,
+            Cause::NoQuorum => 1,
             _ => 3,
         },
         GroupKey::Subject(_) => 2,
@@ -102,12 +102,12 @@ fn inhibition_time(
         let may_be_older = |since: Moment| since.since(context.started) < PRESSURE_AFTERMATH;
         let was_covered =
             target.since.zip(resolved_at).is_some_and(|(since, at)| !at.is_before(since) || may_be_older(since));
-        let is_eviction = target.topic.known_cause() == Some(PageCause::Workload);
+        let is_eviction = target.topic.cause == Cause::Workload;
         return Some(if is_eviction && was_covered { EVICTIONS_AFTERMATH } else { usual });
     }
 
-    let cause = source.known_cause()?;
-    let effect = target.topic.known_cause()?;
+    let cause = source.cause;
+    let effect = target.topic.cause;
     let is_same_subject = source.subject.is_some() && source.subject == target.subject_name;
     let is_outage = is_same_subject
         && group.has_paged_for_outage()
@@ -115,7 +115,7 @@ fn inhibition_time(
     let is_node_warning = target.rule.end_evidence == EndEvidence::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
-    let stops_pods = is_outage || cause == PageCause::NodeCondition || full_disks::is_kubelets_disk(context, source);
+    let stops_pods = is_outage || cause == Cause::NodeCondition || full_disks::is_kubelets_disk(context, source);
 
     if target.topic.is_about_sandboxes() && stops_pods {
         return Some(SANDBOXES_AFTERMATH);
@@ -123,20 +123,20 @@ fn inhibition_time(
 
     // An empty arm inhibits `target` only while `source` is open.
     match (cause, effect) {
-        (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
-        (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
-        (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
-        (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
-        (PageCause::Environment, PageCause::Settings) if is_outage && is_about_damage => {}
-        (_, PageCause::CrashesOften) if is_outage => return Some(RunHistory::CRASH_WINDOW),
-        (PageCause::FleetStale, PageCause::K3sPeer) if may_be_missing_node(context, target) => {
+        (Cause::Journal | Cause::JournalWaits, Cause::NoQuorum) if target.topic.subject.is_none() => {}
+        (Cause::Journal | Cause::JournalWaits, Cause::NoVote) => {}
+        (Cause::NoQuorum, Cause::NoVote) if source.subject.is_none() => {}
+        (_, Cause::TicksFail | Cause::Credential | Cause::CheckFails) if is_outage => {}
+        (Cause::Environment, Cause::Settings) if is_outage && is_about_damage => {}
+        (_, Cause::CrashesOften) if is_outage => return Some(RunHistory::CRASH_WINDOW),
+        (Cause::FleetStale, Cause::K3sPeer) if may_be_missing_node(context, target) => {
             return Some(K3S_AFTERMATH);
         }
         // An outage of k3s explains every warning about its node.
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
-        (_, PageCause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
+        (_, Cause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
-        (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
+        (Cause::RunbookApproval, _) if is_same_subject && is_node_warning => {
             let listed_at = target.since?;
             let paged_at = group.last_paged_at()?;
             if paged_at.is_before(listed_at) {
@@ -164,5 +164,5 @@ fn may_be_missing_node(context: StepContext<'_>, peer: &Condition) -> bool {
 /// Whether `topic` is a workload warning about CoreDNS. The key of such a warning is `NAMESPACE/KIND/NAME`.
 fn is_about_coredns(topic: &Topic) -> bool {
     let is_coredns = |key: &str| key.starts_with("kube-system/") && key.ends_with("/coredns");
-    topic.known_cause() == Some(PageCause::Workload) && topic.reason.as_deref().is_some_and(is_coredns)
+    topic.cause == Cause::Workload && topic.reason.as_deref().is_some_and(is_coredns)
 }

@@ -5,8 +5,8 @@
 //! form one *group*, and any other problem is a group by itself. The rules for a group are:
 //!
 //! 1. The first condition that has lasted for its [wait](waits) pages, unless another group's page
-//!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition after 5 minutes of
-//!    [downtime] (rule L5 in docs/protocol.md).
+//!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition once the
+//!    [log of outages](zeta_bft_outages) finds it overdue (rule L5 in docs/protocol.md).
 //! 2. A further page needs [news](page_history): the fault's cause has changed, the severity has risen, or a person
 //!    is asked for something new. Changed causes are bounded (rule L6).
 //! 3. Without news, the last page is repeated as a reminder, [ever less often](rules::RepeatSchedule).
@@ -17,7 +17,6 @@
 
 mod conditions;
 mod disk_pressure;
-mod downtime;
 mod facts;
 mod flapping;
 mod full_disks;
@@ -29,21 +28,18 @@ mod memory;
 mod notice;
 mod page_history;
 pub mod rules;
-mod spells;
 mod time;
 mod waits;
 
 pub use facts::{AlerterFacts, AlerterSettings, DiskDependencies, ErrorDigest, ListedProblem, NodeFacts};
 pub use memory::{AlerterMemory, OpenAlert};
-pub use notice::{DuePage, Notice, PageSeverity, PageTrigger, Topic};
-pub use spells::BadSpells;
-pub use time::ClockReading;
+pub use notice::{DuePage, Notice, PageTrigger, Topic};
 
 use group::{AlertGroup, GroupKey};
 use group_input::GroupInput;
 use std::collections::BTreeMap;
 use time::Moment;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_outages::ClockReading;
 
 /// Decides when each problem pages, repeats and resolves. It does no I/O.
 #[derive(Clone, Debug)]
@@ -63,7 +59,7 @@ impl Alerter {
     pub fn step(&mut self, now: ClockReading, facts: AlerterFacts<'_>) -> Vec<Notice> {
         let now = Moment::from(now);
         let context = conditions::StepContext { now, started: self.started, settings: &self.settings, facts };
-        let mut inputs = group_input::prepare_group_inputs(context, &mut self.groups);
+        let mut inputs = group_input::prepare_group_inputs(context, &self.groups);
         inputs.sort_by_key(inhibition::step_order);
         inhibition::give_causes_head_start(context, &mut inputs, &self.groups);
 
@@ -85,55 +81,30 @@ impl Alerter {
         notices
     }
 
-    /// Collects when each present outage and problem began, and each subject's earlier downtime, for the problem list.
-    pub fn problem_starts(&self) -> ProblemStarts {
-        let mut starts = ProblemStarts::default();
+    /// What the problem list needs to know of the pages.
+    pub fn page_state(&self) -> PageState {
+        let mut state = PageState::default();
         for (key, group) in &self.groups {
-            if let GroupKey::Subject(name) = key
-                && group.has_open_alert()
-                && group.has_paged_for_outage()
-            {
-                starts.open_pages.insert(name.clone(), group.downtime.tally.map(|tally| tally.spells));
-            }
-
-            let Some(since) = group.since else { continue };
-            let (subject, topic) = match key {
-                GroupKey::Subject(name) => {
-                    if let Some(spells) = group.downtime.spells_before(since) {
-                        starts.earlier_spells.insert(name.clone(), spells);
-                    }
-                    (Some(name), group.alerts.last().map(|alert| &alert.topic))
+            match (key, group.since, group.first_paged_start_ms) {
+                (GroupKey::Subject(name), _, Some(start_ms)) if group.has_paged_for_outage() => {
+                    state.open_outages.insert(name.clone(), start_ms);
                 }
-                GroupKey::Problem(topic) => {
-                    let is_stop = topic.known_cause() == Some(PageCause::StillStopped);
-                    let stopped_subject = if is_stop { topic.subject.as_ref() } else { None };
-                    (stopped_subject, Some(topic))
+                (GroupKey::Problem(topic), Some(since), _) if !group.has_ended_alert() => {
+                    state.problem_starts.insert(topic.clone(), since.unix_ms);
                 }
-            };
-
-            if let Some(name) = subject {
-                starts.outages.entry(name.clone()).or_insert(since.unix_ms);
-            }
-            if let Some(topic) = topic
-                && !group.has_ended_alert()
-            {
-                starts.problems.insert(topic.clone(), since.unix_ms);
+                _ => {}
             }
         }
-        starts
+        state
     }
 }
 
-/// When outages and problems began, in Unix milliseconds. That may be before the warden started.
-#[derive(Debug, Default)]
-pub struct ProblemStarts {
-    /// Each subject's outage or stop.
-    pub outages: BTreeMap<String, u64>,
-    /// The earlier bad spells of each subject that is down again.
-    pub earlier_spells: BTreeMap<String, BadSpells>,
-    /// Each subject whose outage has an open page, with the bad spells that have ended.
-    pub open_pages: BTreeMap<String, Option<BadSpells>>,
-    /// The start of each problem, by topic. A subject's outage is included once it has paged. A problem that is over is
-    /// left out, so that its return gets a new start.
-    pub problems: BTreeMap<Topic, u64>,
+/// What the alerter remembers across restarts. Times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PageState {
+    /// Each subject whose outage has an open page, with the start that its first page gave.
+    pub open_outages: BTreeMap<String, u64>,
+    /// The start of each problem that is no subject's outage. One that is over is left out, so that its return gets a
+    /// new start.
+    pub problem_starts: BTreeMap<Topic, u64>,
 }

@@ -3,19 +3,19 @@
 //! The open alerts are saved separately, with their texts. [`AlerterMemory`] adds the rest, and may be missing.
 
 use super::Alerter;
-use super::downtime::{CurrentSpell, PastSpell};
 use super::facts::AlerterSettings;
 use super::flapping::{CalmPeriod, RecentResolutions, Resolution};
 use super::full_disks::is_full_disk;
 use super::group::{Alert, AlertGroup, GroupKey};
-use super::notice::{PageSeverity, Topic};
+use super::notice::Topic;
 use super::page_history::{PageHistory, Repairer, SubjectTrouble};
-use super::spells::SpellTally;
-use super::time::{ClockReading, Moment};
+use super::time::Moment;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use zeta_bft_causes::PageSeverity;
 use zeta_bft_core::protocol::warden::facts::Fault;
+use zeta_bft_outages::ClockReading;
 
 /// A shorter wait is not saved, so that a fault which is repaired at once causes no write.
 const MIN_SAVED_WAIT: Duration = Duration::from_secs(15);
@@ -44,17 +44,8 @@ pub struct AlerterMemory(Vec<SavedGroup>);
 struct SavedGroup {
     group: GroupKey,
     since_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_only_noticed: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    was_only_unseen: bool,
-    /// When the page's wait began, if `since_ms` is the time of a later crash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    waiting_since_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    spells: Vec<SavedSpell>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    tally: Option<SpellTally>,
+    first_paged_start_ms: Option<u64>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +66,7 @@ impl SavedGroup {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedResolution {
     at_ms: u64,
-    fault: Option<String>,
+    fault: Option<Fault>,
     calm: Duration,
 }
 
@@ -86,24 +77,17 @@ struct SavedFullDisk {
     topics: Vec<Topic>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct SavedSpell {
-    began_ms: u64,
-    ended_ms: u64,
-    has_paged: bool,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct SavedPages {
     is_outage: bool,
-    fault: Option<String>,
+    fault: Option<Fault>,
     needs_person: bool,
     was_repairing: bool,
     requests: BTreeSet<String>,
     parts: BTreeSet<String>,
     /// The fault and the time of each page that counts towards the bounds, in Unix milliseconds.
-    changes: Vec<(Option<String>, u64)>,
+    changes: Vec<(Option<Fault>, u64)>,
     changes_in_outage: usize,
     quoted_lines: BTreeSet<u64>,
     line_pages: usize,
@@ -114,11 +98,11 @@ struct SavedPages {
 
 impl SavedPages {
     fn from_history(history: &PageHistory, calm: CalmPeriod) -> Self {
-        let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
+        let save_change = |(fault, at): &(Option<Fault>, Moment)| (*fault, at.unix_ms);
 
         Self {
             is_outage: history.paged_trouble.is_outage,
-            fault: history.paged_trouble.fault.map(|fault| fault.to_string()),
+            fault: history.paged_trouble.fault,
             needs_person: matches!(history.repairer, Repairer::Person { .. }),
             was_repairing: history.repairer == Repairer::ZetaBft,
             requests: history.paged_requests.clone(),
@@ -143,10 +127,8 @@ impl AlerterMemory {
     pub fn restart_page_delays(&mut self) {
         self.0.retain(SavedGroup::has_paged);
         for saved in &mut self.0 {
-            saved.spells.clear();
             if saved.told.is_none() {
                 saved.since_ms = None;
-                saved.tally = None;
             }
         }
     }
@@ -178,35 +160,24 @@ impl Alerter {
 impl AlertGroup {
     /// The group as it is saved. `None` if it has not paged, and has waited too briefly to be worth a write.
     fn to_saved(&self, key: &GroupKey) -> Option<SavedGroup> {
-        let save_spell = |spell: &PastSpell| SavedSpell {
-            began_ms: spell.began.unix_ms,
-            ended_ms: spell.ended.unix_ms,
-            has_paged: spell.has_paged,
-        };
         let save_resolution = |resolution: &Resolution| SavedResolution {
             at_ms: resolution.at.unix_ms,
-            fault: resolution.fault.map(|fault| fault.to_string()),
+            fault: resolution.fault,
             calm: resolution.calm,
         };
 
-        let since_ms = self.since.map(|since| since.unix_ms);
-        let spell = self.downtime.current_spell;
-        let began_ms = spell.map(|spell| spell.began.unix_ms);
+        let is_problem = matches!(key, GroupKey::Problem(_));
         let saved = SavedGroup {
             group: key.clone(),
-            since_ms,
-            is_only_noticed: spell.is_some_and(|spell| spell.is_only_noticed),
-            was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
-            waiting_since_ms: if began_ms < since_ms { began_ms } else { None },
-            spells: self.downtime.past_spells.iter().map(save_spell).collect(),
-            tally: self.downtime.tally,
+            since_ms: self.since.map(|since| since.unix_ms),
+            first_paged_start_ms: self.first_paged_start_ms,
             told: self.has_open_alert().then(|| SavedPages::from_history(&self.history, self.calm)),
             full_disk: self.resolved_full_disk(),
             resolutions: self.recent_resolutions.0.iter().map(save_resolution).collect(),
             daily_page_ms: self.daily_page_at.map(|at| at.unix_ms),
         };
 
-        let has_waited = !self.downtime.past_spells.is_empty() || self.age().is_some_and(|age| age >= MIN_SAVED_WAIT);
+        let has_waited = is_problem && self.age().is_some_and(|age| age >= MIN_SAVED_WAIT);
         if saved.has_paged() || has_waited { Some(saved) } else { None }
     }
 
@@ -216,16 +187,11 @@ impl AlertGroup {
         Some(SavedFullDisk { resolved_ms: at.unix_ms, topics: topics.clone() })
     }
 
-    /// Takes over the start of the problem from an earlier warden. The present bad spell then begins at that time too.
-    fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
-        self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
-        self.downtime.current_spell = self.since.map(|since| CurrentSpell::new(since, since.unix_ms, false));
-    }
-
     /// Adds an alert that an earlier warden left open, with what its page has told the operator.
     fn adopt_alert(&mut self, now: Moment, open: OpenAlert) {
         // A page about an earlier outage may still be open.
-        self.inherit_start(now, open.since_ms.max(self.since.map(|since| since.unix_ms)));
+        self.since = open.since_ms.max(self.since.map(|since| since.unix_ms)).map(|since_ms| now.at_unix_ms(since_ms));
+        self.first_paged_start_ms = self.first_paged_start_ms.or(open.since_ms);
         self.history.await_quoted_error_line(now);
         self.history.paged_trouble.is_outage |= open.is_outage;
         self.history.repairer = if open.needs_person { Repairer::Person { round: 0 } } else { Repairer::Undecided };
@@ -238,28 +204,14 @@ impl AlertGroup {
     /// Restores what an earlier warden saved of this group. Its page history is restored only if an alert is still
     /// open.
     fn restore(&mut self, now: Moment, saved: SavedGroup) {
-        self.inherit_start(now, saved.since_ms);
-        if let Some(spell) = &mut self.downtime.current_spell {
-            spell.is_only_noticed = saved.is_only_noticed;
-            spell.was_only_unseen = saved.was_only_unseen;
-            spell.began = saved.waiting_since_ms.map_or(spell.began, |began_ms| now.at_unix_ms(began_ms));
-            self.since = self.downtime.spell_start();
+        self.since = saved.since_ms.map(|since_ms| now.at_unix_ms(since_ms));
+        if self.has_open_alert() {
+            self.first_paged_start_ms = saved.first_paged_start_ms.or(self.first_paged_start_ms);
         }
-
-        let restore_spell = |SavedSpell { began_ms, ended_ms, has_paged }| PastSpell {
-            began: now.at_unix_ms(began_ms),
-            ended: now.at_unix_ms(ended_ms),
-            has_paged,
-        };
-        self.downtime.past_spells = saved.spells.into_iter().map(restore_spell).collect();
-        self.downtime.tally = saved.tally;
         self.last_resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
 
-        let restore_resolution = |SavedResolution { at_ms, fault, calm }| Resolution {
-            at: now.at_unix_ms(at_ms),
-            fault: fault.as_deref().and_then(Fault::parse),
-            calm,
-        };
+        let restore_resolution =
+            |SavedResolution { at_ms, fault, calm }| Resolution { at: now.at_unix_ms(at_ms), fault, calm };
         self.recent_resolutions = RecentResolutions(saved.resolutions.into_iter().map(restore_resolution).collect());
         self.daily_page_at = saved.daily_page_ms.map(|at_ms| now.at_unix_ms(at_ms));
 
@@ -272,8 +224,7 @@ impl AlertGroup {
 
     fn restore_pages(&mut self, now: Moment, pages: SavedPages) {
         self.calm = pages.calm;
-        self.history.paged_trouble =
-            SubjectTrouble { is_outage: pages.is_outage, fault: pages.fault.as_deref().and_then(Fault::parse) };
+        self.history.paged_trouble = SubjectTrouble { is_outage: pages.is_outage, fault: pages.fault };
         self.history.repairer = match pages {
             SavedPages { needs_person: true, .. } => Repairer::Person { round: 0 },
             SavedPages { was_repairing: true, .. } => Repairer::ZetaBft,
@@ -285,8 +236,7 @@ impl AlertGroup {
         self.history.reminders = pages.reminders;
         self.history.repeat_after = pages.repeat_after;
 
-        let restore_change =
-            |(fault, at_ms): (Option<String>, u64)| (fault.as_deref().and_then(Fault::parse), now.at_unix_ms(at_ms));
+        let restore_change = |(fault, at_ms): (Option<Fault>, u64)| (fault, now.at_unix_ms(at_ms));
         self.history.recent_changes = pages.changes.into_iter().map(restore_change).collect();
         self.history.changes_in_outage = pages.changes_in_outage;
     }

@@ -1,15 +1,13 @@
 //! The alerter's output.
 
-use super::spells::BadSpells;
 use serde::{Deserialize, Serialize};
-use zeta_bft_core::protocol::evidence::closed_set;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::{Cause, PageSeverity};
+use zeta_bft_outages::{BadSpells, OutageSpan};
 
 /// Identifies an alert. Pages with the same topic are repeats or updates of each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topic {
-    /// The name as it is stored and sent. See [`Self::known_cause`].
-    pub cause: String,
+    pub cause: Cause,
     /// The affected subject, or `None` if the page concerns the whole node.
     pub subject: Option<String>,
     pub reason: Option<String>,
@@ -18,16 +16,11 @@ pub struct Topic {
 impl Topic {
     /// Whether the alert says that the kubelet cannot create pods' sandboxes.
     pub fn is_about_sandboxes(&self) -> bool {
-        self.known_cause() == Some(PageCause::Workload) && self.reason.as_deref() == Some("sandboxes")
+        self.cause == Cause::Workload && self.reason.as_deref() == Some("sandboxes")
     }
 
-    pub fn for_node(cause: &str) -> Self {
-        Self { cause: cause.to_owned(), subject: None, reason: None }
-    }
-
-    /// Parses the cause. `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
-    pub fn known_cause(&self) -> Option<PageCause> {
-        PageCause::from_word(&self.cause)
+    pub const fn for_node(cause: Cause) -> Self {
+        Self { cause, subject: None, reason: None }
     }
 
     pub fn has_same_subject(&self, other: &Self) -> bool {
@@ -38,17 +31,6 @@ impl Topic {
         self.subject.as_deref().unwrap_or("node")
     }
 }
-
-closed_set!(
-    /// A page's severity, on a node that has `page_severities` on.
-    #[derive(Serialize, Deserialize)]
-    #[serde(rename_all = "snake_case")]
-    PageSeverity {
-        /// It can wait for working hours.
-        Warning = "warning",
-        Critical = "critical",
-    }
-);
 
 /// What the alerter has decided to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,12 +53,11 @@ pub struct DuePage {
     pub topic: Topic,
     pub trigger: PageTrigger,
     pub severity: PageSeverity,
-    /// When the problem began, in Unix milliseconds.
-    pub since_ms: u64,
-    /// Whether that is only when it was first seen.
-    pub is_only_noticed: bool,
-    /// The subject's bad spells before that, if it comes and goes.
-    pub earlier_spells: Option<BadSpells>,
+    /// When the problem began.
+    pub span: OutageSpan,
+    /// Whether the subject's fault or error line differs from that of its last page. A repeat can have this too, once
+    /// the pages about changes have reached their limit.
+    pub has_other_cause: bool,
     pub needs_person: bool,
 }
 

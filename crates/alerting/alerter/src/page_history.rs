@@ -91,6 +91,10 @@ pub(super) struct ErrorLines {
 }
 
 impl ErrorLines {
+    pub(super) const fn has_unquoted(&self) -> bool {
+        self.unquoted.is_some()
+    }
+
     /// Takes over the digests of the lines that an earlier warden's pages quoted, and the number of pages about a new
     /// line.
     pub(super) fn restore(&mut self, quoted: BTreeSet<u64>, pages: usize) {

@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-
-/// The current time on both clocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClockReading {
-    pub boot: Timestamp,
-    pub unix_ms: u64,
-}
+use zeta_bft_outages::ClockReading;
 
 /// A point in time on both clocks, which may be before this boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,18 +41,13 @@ impl Moment {
             .into()
     }
 
-    pub(super) fn plus(self, time: Duration) -> Self {
-        let ms = saturating_millis(time);
-        Self { boot_ns: self.boot_ns + i128::from(ms) * 1_000_000, unix_ms: self.unix_ms.saturating_add(ms) }
+    /// The reading of the boot clock, which is zero for a time before this boot.
+    pub(super) fn boot_time(self) -> Timestamp {
+        Timestamp::from_nanos(u64::try_from(self.boot_ns).unwrap_or(0))
     }
 
     pub(super) const fn is_before(self, other: Self) -> bool {
         self.boot_ns < other.boot_ns
-    }
-
-    /// The same moment for waits, with another time for display.
-    pub(super) const fn with_shown_time(self, unix_ms: u64) -> Self {
-        Self { unix_ms, ..self }
     }
 
     pub(super) fn earlier(self, other: Self) -> Self {

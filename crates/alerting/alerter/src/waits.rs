@@ -5,10 +5,10 @@
 
 use super::conditions::{self, Condition, StepContext};
 use super::notice::Topic;
-use super::rules::EndEvidence;
 use super::time::Moment;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_causes::EndEvidence;
 
 /// A longer time between two steps, such as a suspend, counts as this long.
 const MAX_STEP: Duration = Duration::from_secs(30);

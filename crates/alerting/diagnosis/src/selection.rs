@@ -4,14 +4,14 @@
 
 use crate::inquiry::{ChosenPersona, Inquiry, InquiryTarget, has_responded};
 use std::collections::BTreeSet;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::health::{self, FirstTick, Health};
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::{ProblemKind, Severity};
+use zeta_bft_status::problems::Severity;
 use zeta_bft_status::wording::is_fleet_hold;
 
 /// How many vendors are asked.
@@ -33,16 +33,16 @@ pub(crate) fn find_subject<'a>(node: &'a NodeOverview, name: &str) -> Option<&'a
 
 /// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
 pub(crate) fn diagnosis_target(page: &Topic, node: &NodeOverview) -> Option<InquiryTarget> {
-    let cause = page.known_cause()?;
+    let cause = page.cause;
     // The evidence for failed sandboxes would be containerd's log, which also names pods that are not watched.
-    if cause == PageCause::Workload && !page.is_about_sandboxes() {
+    if cause == Cause::Workload && !page.is_about_sandboxes() {
         let problem =
-            node.problems.iter().find(|problem| problem.kind == ProblemKind::Workload && problem.key == page.reason)?;
+            node.problems.iter().find(|problem| problem.cause == Cause::Workload && problem.key == page.reason)?;
         return Some(InquiryTarget { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }
 
     let subject = find_subject(node, page.subject.as_ref()?)?;
-    let assessment = health::assess(&node.view, subject);
+    let assessment = subject.assessment();
     let reasons = [page.reason.as_deref().and_then(Reason::from_word), assessment.reason];
     if reasons.iter().flatten().any(|reason| matches!(reason, Reason::Quota | Reason::Auth)) {
         return None;
@@ -50,19 +50,11 @@ pub(crate) fn diagnosis_target(page: &Topic, node: &NodeOverview) -> Option<Inqu
 
     let is_failing = match cause {
         // These prove a fault, even if the subject is up between two crashes.
-        PageCause::Failing
-        | PageCause::StillDown
-        | PageCause::CrashLoop
-        | PageCause::WantsHuman
-        | PageCause::Environment => true,
-        PageCause::LadderPage
-        | PageCause::LadderSpent
-        | PageCause::BudgetSpent
-        | PageCause::ApprovalWanted
-        | PageCause::TicksFail => true,
-        PageCause::CopiedAside | PageCause::LeftStopped => true,
+        Cause::Failing | Cause::StillDown | Cause::CrashLoop | Cause::WantsHuman | Cause::Environment => true,
+        Cause::LadderPage | Cause::LadderSpent | Cause::BudgetSpent | Cause::ApprovalWanted | Cause::TicksFail => true,
+        Cause::CopiedAside | Cause::LeftStopped => true,
         // These are faults of the monitoring, not of the subject.
-        PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation | PageCause::Dissent => false,
+        Cause::Credential | Cause::CheckFails | Cause::Equivocation | Cause::Dissent => false,
         _ => matches!(assessment.health, Health::Failing | Health::Blocked),
     };
     is_failing.then(|| InquiryTarget { subject: subject.name.clone(), workload: None })
@@ -95,7 +87,7 @@ pub(crate) fn choose_personas(
 /// Whether a better choice may be possible in a moment, because the warden or a persona has only just started.
 pub(crate) fn is_settling(allowed: &[PersonaId], node: &NodeOverview) -> bool {
     let mut personas = allowed.iter().filter_map(|name| find_subject(node, name.as_str()));
-    node.is_starting() || personas.any(|persona| health::assess(&node.view, persona).health == Health::Unknown)
+    node.is_starting() || personas.any(|persona| persona.assessment().health == Health::Unknown)
 }
 
 /// Whether a hold keeps `persona` from being asked. A hold on the whole node does not stop the operator's own question.
@@ -110,7 +102,7 @@ fn is_held(persona: &str, inquiry: &Inquiry, node: &NodeOverview) -> bool {
 /// Rates how likely `persona` is to answer. `None` if it cannot be asked.
 fn rate_candidate(persona: &str, node: &NodeOverview) -> Option<(PersonaFitness, ChosenPersona)> {
     let agent = node.view.personas.iter().find(|agent| agent.persona == persona && health::can_vote(agent))?;
-    let assessment = health::assess(&node.view, find_subject(node, persona)?);
+    let assessment = find_subject(node, persona)?.assessment();
     let has_warning = node
         .problems
         .iter()

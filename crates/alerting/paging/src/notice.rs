@@ -9,7 +9,7 @@ mod wording;
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_alerter::PageSeverity;
+use zeta_bft_causes::{Cause, PageSeverity};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::{PageField, PageText};
@@ -17,11 +17,6 @@ use zeta_bft_untrusted as untrusted;
 
 pub use zeta_bft_alerter::Topic;
 pub use zeta_bft_status::page_text::SEPARATOR;
-
-/// The `cause` value of a page sent by `zeta-bft test-page`.
-pub(crate) const TEST_CAUSE: &str = "test";
-/// The `cause` and the `status` of the daily digest.
-const DIGEST: &str = "digest";
 
 /// One message to one destination: a page, an update, a digest, or the news that a problem is resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,17 +81,17 @@ pub struct Notice {
 
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
-    pub fn one_off(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
+    pub fn one_off(destination: Destination, cause: Cause, text: &str, now_ms: u64) -> Self {
         PageMessage::new(Topic::for_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
     /// Creates the notice for a daily digest that covers the time since `from_ms`. Its text is written at delivery.
     pub(crate) fn for_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
-        Self { started_ms: from_ms, ..Self::one_off(destination, DIGEST, "", now_ms) }
+        Self { started_ms: from_ms, ..Self::one_off(destination, Cause::Digest, "", now_ms) }
     }
 
     pub fn is_digest(&self) -> bool {
-        self.topic.cause == DIGEST
+        self.topic.cause == Cause::Digest
     }
 
     pub fn severity(&self) -> &'static str {
@@ -110,7 +105,7 @@ impl Notice {
     pub fn status(&self) -> &'static str {
         match self.ended_ms {
             Some(_) => "resolved",
-            None if self.is_digest() => DIGEST,
+            None if self.is_digest() => "digest",
             None => "firing",
         }
     }
@@ -236,7 +231,7 @@ pub(crate) fn short_name(topic: &Topic) -> &str {
     match (&topic.subject, &topic.reason) {
         (Some(subject), _) => subject,
         (None, Some(reason)) if is_plain(reason) => reason,
-        (None, _) => &topic.cause,
+        (None, _) => topic.cause.as_str(),
     }
 }
 

@@ -41,10 +41,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
-use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, ClockReading, ListedProblem};
+use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, ListedProblem};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
+use zeta_bft_outages::ClockReading;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::warnings::WarningReports;
 
@@ -212,7 +213,7 @@ async fn receive_until_spool_loaded(events: &mut mpsc::UnboundedReceiver<PagerEv
 }
 
 fn log_page(topic: &Topic, text: &PageText) {
-    error!(name: LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
+    error!(name: LOG_EVENT, cause = topic.cause.as_str(), subject = topic.subject_or_node(), "page: {text}");
 }
 
 fn now() -> ClockReading {
@@ -277,16 +278,17 @@ impl<W: WardenLink> PagerTask<W> {
 
         self.queue.retain_destinations(&self.routes.all);
         self.announce_open_pages();
-        self.warden.set_starts(self.alerter.problem_starts());
+        self.warden.set_page_state(self.alerter.page_state());
     }
 
     /// Steps the alerter with the node's present state, and queues the notices that it returns.
     async fn on_survey(&mut self, survey: &NodeSurvey) {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, self.warning_reports.as_ref());
-        let notices = self.alerter.step(now, AlerterFacts { warden: &survey.facts, node: &node });
+        let notices =
+            self.alerter.step(now, AlerterFacts { warden: &survey.facts, downtimes: &survey.downtimes, node: &node });
         self.listed_problems = node.listed_problems;
-        self.warden.set_starts(self.alerter.problem_starts());
+        self.warden.set_page_state(self.alerter.page_state());
 
         if !notices.is_empty() {
             // If the configuration is unusable, keep the last known destinations.
@@ -311,10 +313,10 @@ impl<W: WardenLink> PagerTask<W> {
             alerter::Notice::Diagnosis(topic) => self.dispatcher(now).queue_diagnosis(&topic),
             alerter::Notice::Resolved { topics, ended_ms, spells } => {
                 for topic in &topics {
-                    info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
+                    info!(cause = topic.cause.as_str(), subject = topic.subject_or_node(), "page resolved");
                 }
                 survey.turned_off_personas().for_each(|persona| self.sent.set_turned_off(persona, &topics));
-                self.dispatcher(now).queue_resolved(&topics, ended_ms, spells);
+                self.dispatcher(now).queue_resolved(&topics, ended_ms, spells, &survey.overview.problems);
                 self.announce_open_pages();
             }
         }

@@ -9,7 +9,7 @@
 //!
 //! The status crate decides what these mean for the node, and what the operator should do.
 
-pub mod boots;
+pub mod debounce;
 pub mod opinion;
 pub mod outages;
 pub mod own_text;

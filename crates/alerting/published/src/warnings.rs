@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::forecast::RestartForecast;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_untrusted as untrusted;
@@ -53,6 +53,9 @@ pub struct Warning {
     /// Whether the fault seems to be over. It is still reported until it has stayed away long enough.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ending: bool,
+    /// Whether the disk that it is about has run out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,11 +102,11 @@ pub struct PublishedWarnings {
     pub taken_at: u64,
     /// The warnings for each cause. `None` means that the agent could not check that cause. A cause that is absent from
     /// the map has no warnings.
-    pub causes: BTreeMap<String, Option<Vec<Warning>>>,
+    pub causes: BTreeMap<Cause, Option<Vec<Warning>>>,
     /// For each cause that was only partly checked, the items that the agent could not check, named by
     /// [`Warning::key`].
     #[serde(default)]
-    pub unknown: BTreeMap<String, Vec<String>>,
+    pub unknown: BTreeMap<Cause, Vec<String>>,
     /// What the agent plans for a failing k3s.
     #[serde(default)]
     pub forecast: RestartForecast,
@@ -123,24 +126,24 @@ impl Dated for PublishedWarnings {
 impl PublishedWarnings {
     /// What the agent of `persona` has published about `subject`. `None` if its file is missing, invalid or stale.
     pub fn read_for_subject(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Option<Self> {
-        if let Some(published) = Self::read(&subject_file(paths, persona, subject), PageCause::WARNINGS) {
+        if let Some(published) = Self::read(&subject_file(paths, persona, subject), Cause::is_subject_warning) {
             return Some(published);
         }
 
-        let probes = Self::read(&probes_file(paths, persona), PageCause::WARNINGS)?;
+        let probes = Self::read(&probes_file(paths, persona), Cause::is_subject_warning)?;
         Some(probes.probe_warnings_for(subject))
     }
 
     /// What the agent of `persona` has published about the rest of the node, such as disks and unwatched units.
     pub fn read_for_node(paths: &Paths, persona: &PersonaId) -> Option<Self> {
-        Self::read(&node_file(paths, persona), PageCause::NODE_WARNINGS)
+        Self::read(&node_file(paths, persona), Cause::is_from_node_watch)
     }
 
-    /// Reads an agent's warnings file, keeps only the warnings of `causes`, and makes their text safe to show. `None`
+    /// Reads an agent's warnings file, keeps only the allowed causes, and makes their text safe to show. `None`
     /// if the file is missing, invalid or stale.
-    fn read(path: &Path, causes: &[PageCause]) -> Option<Self> {
+    fn read(path: &Path, is_allowed: fn(Cause) -> bool) -> Option<Self> {
         let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
-        published.causes.retain(|name, _| causes.iter().any(|cause| cause.as_str() == name));
+        published.causes.retain(|cause, _| is_allowed(*cause));
         published.causes.values_mut().flatten().for_each(sanitise);
         Some(published)
     }
@@ -148,29 +151,29 @@ impl PublishedWarnings {
     /// Extracts the `CheckFails` warning about `subject`, if any, from an agent's [`probes_file`]. All other causes are
     /// marked as not checked.
     fn probe_warnings_for(&self, subject: &SubjectName) -> Self {
-        let probe_warning = self.find(PageCause::CheckFails, subject.as_str());
-        let warnings = |cause: PageCause| match cause {
-            PageCause::CheckFails => Some(probe_warning.into_iter().cloned().collect()),
+        let probe_warning = self.find(Cause::CheckFails, subject.as_str());
+        let warnings = |cause: Cause| match cause {
+            Cause::CheckFails => Some(probe_warning.into_iter().cloned().collect()),
             _ => None,
         };
-        let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
+        let causes = Cause::subject_warnings().map(|cause| (cause, warnings(cause))).collect();
         Self { causes, ..Self::default() }
     }
 
     /// The warnings of `cause`. `None` if the agent could not check it.
-    pub fn warnings_for(&self, cause: PageCause) -> Option<&[Warning]> {
-        match self.causes.get(cause.as_str()) {
+    pub fn warnings_for(&self, cause: Cause) -> Option<&[Warning]> {
+        match self.causes.get(&cause) {
             Some(warnings) => warnings.as_deref(),
             None => Some(&[]),
         }
     }
 
     /// The keys of the warnings of `cause` that the agent could not check.
-    pub fn unchecked_keys(&self, cause: PageCause) -> &[String] {
-        self.unknown.get(cause.as_str()).map(Vec::as_slice).unwrap_or_default()
+    pub fn unchecked_keys(&self, cause: Cause) -> &[String] {
+        self.unknown.get(&cause).map(Vec::as_slice).unwrap_or_default()
     }
 
-    pub fn find(&self, cause: PageCause, key: &str) -> Option<&Warning> {
+    pub fn find(&self, cause: Cause, key: &str) -> Option<&Warning> {
         self.warnings_for(cause)?.iter().find(|warning| warning.key == key)
     }
 }
@@ -204,12 +207,12 @@ impl WarningBoard {
         Self::for_pagers(paths, subject_file(paths, persona, subject))
     }
 
-    /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
+    /// The board for [`Cause::CheckFails`] of all units. Each warning's key is its subject's name.
     pub fn for_probes(paths: &Paths, persona: &PersonaId) -> Self {
         Self::for_pagers(paths, probes_file(paths, persona))
     }
 
-    /// The board for [`PageCause::NODE_WARNINGS`].
+    /// The board for [`Cause::node_watch_warnings`].
     pub fn for_node(paths: &Paths, persona: &PersonaId) -> Self {
         Self::for_file(PolledFile::new(node_file(paths, persona), MAX_BYTES))
     }
@@ -230,28 +233,28 @@ impl WarningBoard {
 
     /// Replaces all warnings of `cause`. Pass `None` if the agent could not check, so that an existing page is not
     /// resolved.
-    pub fn set(&self, cause: PageCause, mut warnings: Option<Vec<Warning>>) {
+    pub fn set(&self, cause: Cause, mut warnings: Option<Vec<Warning>>) {
         warnings.iter_mut().for_each(sanitise);
         let mut state = self.lock_state();
         if state.published.warnings_for(cause) != warnings.as_deref() {
-            state.published.causes.insert(cause.to_string(), warnings);
+            state.published.causes.insert(cause, warnings);
             state.has_changed = true;
         }
     }
 
     /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
     /// warnings are then not resolved.
-    pub fn set_unchecked_keys(&self, cause: PageCause, keys: Vec<String>) {
+    pub fn set_unchecked_keys(&self, cause: Cause, keys: Vec<String>) {
         let mut state = self.lock_state();
         if state.published.unchecked_keys(cause) != keys.as_slice() {
-            state.published.unknown.insert(cause.to_string(), keys);
+            state.published.unknown.insert(cause, keys);
             state.has_changed = true;
         }
     }
 
     /// Stores the result of a check for `cause`: the warnings that it found, and the keys that it could not rule out.
     /// Pass `None` if the agent could not check at all.
-    pub fn set_check_result(&self, cause: PageCause, checked: Option<CheckedWarnings>) {
+    pub fn set_check_result(&self, cause: Cause, checked: Option<CheckedWarnings>) {
         let (warnings, undecided) = match checked {
             Some(checked) => (Some(checked.warnings), checked.undecided),
             None => (None, Vec::new()),
@@ -273,7 +276,7 @@ impl WarningBoard {
     }
 
     /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
-    pub fn count(&self, cause: PageCause) -> Option<usize> {
+    pub fn count(&self, cause: Cause) -> Option<usize> {
         let state = self.lock_state();
         let count = state.published.warnings_for(cause)?.len();
         if count == 0 && !state.published.unchecked_keys(cause).is_empty() {
@@ -283,7 +286,7 @@ impl WarningBoard {
     }
 
     /// Whether a warning of `cause` has a key that starts with `prefix`. `None` if the agent cannot tell.
-    pub fn has_key_with_prefix(&self, cause: PageCause, prefix: &str) -> Option<bool> {
+    pub fn has_key_with_prefix(&self, cause: Cause, prefix: &str) -> Option<bool> {
         let state = self.lock_state();
         if state.published.warnings_for(cause)?.iter().any(|warning| warning.key.starts_with(prefix)) {
             return Some(true);
@@ -315,7 +318,7 @@ mod tests {
     use crate::sentence::Figure;
     use serde_json::json;
 
-    const CAUSE: PageCause = PageCause::EvictionNear;
+    const CAUSE: Cause = Cause::EvictionNear;
 
     fn warning(next_step: &str) -> Warning {
         Warning {
@@ -353,10 +356,10 @@ mod tests {
         assert_eq!([35, 40].map(writes), [true, false]);
         let read = PolledFile::<PublishedWarnings>::new(&path, MAX_BYTES).read().unwrap();
         assert_eq!(read.warnings_for(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
-        assert_eq!(read.warnings_for(PageCause::Workload), Some(&[][..]));
+        assert_eq!(read.warnings_for(Cause::Workload), Some(&[][..]));
         assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
 
         assert!(writes(u32::MAX.into()));
-        assert!(PublishedWarnings::read(&path, PageCause::WARNINGS).is_none(), "the file is dated in the future");
+        assert!(PublishedWarnings::read(&path, Cause::is_subject_warning).is_none(), "the file is dated in the future");
     }
 }

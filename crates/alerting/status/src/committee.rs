@@ -1,22 +1,21 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
 use crate::advice::CHECK_HOST;
-use crate::attention::Attention;
-use crate::health;
-use crate::problems::{Problem, ProblemKind, Severity, slowness};
+use crate::problems::{Problem, Severity, slowness};
 use crate::prospect::{RepairProspect, SubjectContext};
 use crate::response::{SubjectSituation, decide_response};
 use crate::site::LocalSetup;
-use crate::span::OutageSpan;
 use crate::wording::{self, votes_missing};
 use crate::{ViewContext, advice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{self, WardenFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
+use zeta_bft_outages::OutageSpan;
 use zeta_bft_settings::duration::human_duration;
 use zeta_bft_settings::platform::current_platform;
 
@@ -50,7 +49,7 @@ pub(crate) fn problems(
     let mut problems = Vec::new();
     if let Some(damage) = &state.journal_damage {
         let text = format!("all repairs are paused because the journal is unusable: {damage}");
-        let problem = Problem::new(ProblemKind::Journal, Severity::Error, text, RESTORE_JOURNAL);
+        let problem = Problem::new(Cause::Journal, Severity::Error, text, RESTORE_JOURNAL);
         // After a disk error, do not advise restoring the journal, which may be intact. The `damage` message already
         // says what to do.
         problems.push(if view_context.has_disk_trouble { Problem { next_step: None, ..problem } } else { problem });
@@ -64,7 +63,7 @@ pub(crate) fn problems(
 
     let agents_advice = slowness::prepend_load_advice(outside_problems, absent_agents_advice(&agents));
     let contexts = view.subjects.iter().map(|subject| {
-        let assessment = health::assess(view, subject);
+        let assessment = subject.assessment();
         SubjectContext {
             view,
             subject,
@@ -113,7 +112,7 @@ fn freeze_problem(left: Duration, cause: &str) -> Problem {
         _ => ("the warden has just started or resumed", None),
     };
     let text = format!("only crashes are repaired for the next {}: {why}", human_duration(left));
-    Problem::new(ProblemKind::Freeze, Severity::Warning, text, next_step.unwrap_or("Wait."))
+    Problem::new(Cause::Freeze, Severity::Warning, text, next_step.unwrap_or("Wait."))
         .with_normal_at_start(next_step.is_none())
 }
 
@@ -153,7 +152,7 @@ fn no_quorum_problem(view: &QuorumView, down_problems: &[Problem], next_step: St
     if !unseen.is_empty() {
         text += &format!(". The health of {} is unknown", unseen.join(", "));
     }
-    Problem::new(ProblemKind::NoQuorum, Severity::Error, text, next_step).with_normal_at_start(true)
+    Problem::new(Cause::NoQuorum, Severity::Error, text, next_step).with_normal_at_start(true)
 }
 
 /// The problem of a subject that the service manager shows to be down, which takes no quorum. An agent is listed for
@@ -181,9 +180,7 @@ fn problem_without_quorum(context: SubjectContext<'_>, facts: &WardenFacts, next
         repair: prospect.repair.clone(),
         is_explained_by_warden: prospect.explanation.is_some(),
         prospect: Some(prospect),
-        ..Problem::new(ProblemKind::Failing, Severity::Error, text, next_step)
-            .with_subject(name)
-            .with_normal_at_start(true)
+        ..Problem::new(Cause::Failing, Severity::Error, text, next_step).with_subject(name).with_normal_at_start(true)
     })
 }
 
@@ -196,7 +193,7 @@ fn too_few_votes_problem(view: &QuorumView, next_step: String) -> Option<Problem
     }
 
     let text = format!("{} cannot be repaired now: {}", names.join(", "), votes_missing(view.margin));
-    Some(Problem::new(ProblemKind::TooFewVotes, Severity::Warning, text, next_step).with_normal_at_start(true))
+    Some(Problem::new(Cause::TooFewVotes, Severity::Warning, text, next_step).with_normal_at_start(true))
 }
 
 /// One problem for each reason why the persona's agent cannot vote.
@@ -205,7 +202,7 @@ fn agent_problems(persona: &PersonaView, facts: &WardenFacts, setup: &LocalSetup
     let mut problems = Vec::new();
     let problem = |text: String, next_step: String| Problem {
         key: Some(name.clone()),
-        ..Problem::new(ProblemKind::Agent, Severity::Warning, text, next_step)
+        ..Problem::new(Cause::Agent, Severity::Warning, text, next_step)
     };
     if setup.lacks_persona(name) {
         let text =
@@ -260,7 +257,7 @@ fn hold_problem(hold: &HoldView) -> Problem {
     let until = hold.until.as_deref().unwrap_or("released");
     let text = format!("{what} is held by {} until {until}: {}", wording::holder_name(hold), hold.reason);
     let next_step = format!("When the work is done, run {}.", advice::release_command(hold));
-    Problem { subject: hold.subject.clone(), ..Problem::new(ProblemKind::Hold, Severity::Warning, text, next_step) }
+    Problem { subject: hold.subject.clone(), ..Problem::new(Cause::Hold, Severity::Warning, text, next_step) }
 }
 
 /// The problem of one subject's health or repair, as far as the view shows it.
@@ -288,8 +285,8 @@ fn situation_problem(situation: SubjectSituation<'_>) -> Option<Problem> {
         repair: response.repair,
         attention: response.attention,
         next_step: response.next_step.text(),
-        is_explained_by_warden: prospect.explanation.is_some() && kind.is_health() && kind != ProblemKind::NoGoodTick,
-        is_normal_at_start: kind == ProblemKind::Unknown && wording::is_repair_idle(subject),
+        is_explained_by_warden: prospect.explanation.is_some() && kind.is_health() && kind != Cause::NoGoodTick,
+        is_normal_at_start: kind == Cause::Unknown && wording::is_repair_idle(subject),
         prospect: Some(prospect.clone()),
         ..Problem::new(kind, severity, response.summary, "").with_subject(&subject.name)
     })
@@ -310,5 +307,5 @@ pub(crate) fn budget_problem(view: &QuorumView, subject: &SubjectView, spent: Bu
         _ => advice::RESET_DAILY_LIMITS.to_owned(),
     };
     let text = format!("the next fault of {name} will page, and may not be repaired: {spent}");
-    Some(Problem::new(ProblemKind::Budget, Severity::Warning, text, next_step).with_subject(name))
+    Some(Problem::new(Cause::Budget, Severity::Warning, text, next_step).with_subject(name))
 }

@@ -7,7 +7,6 @@
 
 mod advice;
 pub mod agreement;
-pub mod attention;
 pub mod committee;
 pub mod health;
 pub mod history_fields;
@@ -90,7 +89,7 @@ pub fn quorum_view(
         now_ms: 0,
     };
     let problems = committee::problems(&shown, view, context, knowledge);
-    let mut shown = NodeOverview::new(shown, problems, results::RepairResults::default()).view;
+    let mut shown = NodeOverview::new(shown, problems, results::LastResults::default()).view;
     keep_only_subject(&mut shown, subject);
     shown
 }
@@ -110,7 +109,7 @@ pub fn view_without_status(
     let ViewContext { roster, policy, is_isolated: isolation, .. } = context;
     let subjects: Vec<_> =
         view.subjects.iter().map(|status| subject_view(status, context, last_action(&status.subject))).collect();
-    let mut shown = v1::QuorumView {
+    v1::QuorumView {
         node: roster.node().to_string(),
         roster_epoch: roster.epoch(),
         f: saturating_u32(roster.f()),
@@ -128,14 +127,7 @@ pub fn view_without_status(
         personas: view.personas.iter().map(|persona| persona_view(persona, context)).collect(),
         notes: Vec::new(),
         problem_list: None,
-    };
-
-    let assessments: Vec<_> = shown.subjects.iter().map(|subject| health::assess(&shown, subject)).collect();
-    for (subject, assessment) in shown.subjects.iter_mut().zip(assessments) {
-        subject.health = Some(assessment.health.to_string());
-        subject.health_reason = assessment.reason.map(|reason| reason.to_string());
     }
-    shown
 }
 
 /// The agents' verdicts on the current invocation of the subject's unit, plus those of agents that cannot see the unit.
@@ -157,7 +149,7 @@ fn quota_reset_time(status: &SubjectStatus) -> Option<u64> {
     *most_common
 }
 
-/// The view of one subject, without its health, which depends on the agents that can vote.
+/// The view of one subject.
 pub fn subject_view(
     status: &SubjectStatus,
     context: ViewContext<'_>,
@@ -186,9 +178,9 @@ pub fn subject_view(
         margin: status.margin,
         resume_at: quota_reset_time(status).map(rfc3339_s),
         deadline_ms: status.deadline.map(|at| saturating_millis(at.saturating_since(context.now))),
-        health: None,
-        health_reason: None,
+        ..v1::SubjectView::default()
     }
+    .with_assessment(status.health)
 }
 
 /// The view of one agent's verdict on a subject.
@@ -247,17 +239,11 @@ fn hold_view(hold: &HoldStatus, policy: &Policy) -> v1::HoldView {
 pub fn subject_summary(status: &SubjectStatus, context: ViewContext<'_>) -> String {
     let ViewContext { roster, policy, .. } = context;
     let subject = subject_view(status, context, None);
-    // This function does not know which agents are still live. To keep a dead agent's last UP verdict from counting,
-    // ignore UP verdicts that are older than a vote's lifetime.
-    let ttl = if subject.is_probed() { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
-    let assessment = health::tally_verdicts(&subject, roster.q(), |verdict| {
-        verdict.verdict != Verdict::Up || verdict.age_ms <= saturating_millis(ttl)
-    });
     let step =
         policy.subject(&status.subject).and_then(|subject_policy| subject_policy.ladder.get(status.rung.0 as usize));
     let action = step.map(|step| &step.action);
     let repair = wording::repair_text(&subject, roster.q(), policy.mode == Mode::Observe, action);
-    wording::summary_line(&wording::health_headline(&subject, assessment), repair)
+    wording::summary_line(&wording::health_headline(&subject, status.health), repair)
 }
 
 /// The view without the fields that change merely as time passes, for detecting real changes.

@@ -1,16 +1,15 @@
 //! The headline of a page about a subject: what is down, for how long, and why.
 
-use crate::attention::Attention;
-use crate::health::{self, FirstTick, Health, HealthAssessment};
+use crate::health::{FirstTick, Health, HealthAssessment};
 use crate::problems::Problem;
-use crate::span::OutageSpan;
 use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_outages::BadSpells;
+use zeta_bft_outages::OutageSpan;
 use zeta_bft_untrusted as untrusted;
 
 /// The parts of the first line of a page about a subject: what is down, since when, and why.
@@ -27,6 +26,9 @@ pub struct OutageHeadline {
     /// The bad spells that have ended, if the subject comes and goes. In a resolved notice, these are all of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spells: Option<BadSpells>,
+    /// Whether the state in `what` is younger than `since_ms`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_state: bool,
     pub needs_person: bool,
     /// Whether the page is sent because the error line has changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -35,11 +37,11 @@ pub struct OutageHeadline {
 
 impl OutageHeadline {
     /// The outage of the subject that has `problem`. `None` if it works, and the page is only about its repair.
-    pub(crate) fn for_problem(view: &QuorumView, problem: &Problem, cause: PageCause) -> Option<Self> {
-        use PageCause::{FleetCertificate, RunbookApproval, RunbookFailed, RunbookUndoFailed, Unconfirmed};
+    pub(crate) fn for_problem(view: &QuorumView, problem: &Problem, cause: Cause) -> Option<Self> {
+        use Cause::{FleetCertificate, RunbookApproval, RunbookFailed, RunbookUndoFailed, Unconfirmed};
 
         let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
-        let assessment = health::assess(view, subject);
+        let assessment = subject.assessment();
         let works = assessment.health == Health::Ok;
         match cause {
             Unconfirmed | FleetCertificate => return None,
@@ -52,7 +54,7 @@ impl OutageHeadline {
             Some(prospect) if problem.is_explained_by_warden => prospect.explanation.as_ref(),
             _ => None,
         };
-        let only_needs_attention = works && cause == PageCause::WantsHuman;
+        let only_needs_attention = works && cause == Cause::WantsHuman;
         Some(Self {
             why: explanation.map(|explanation| explanation.text.clone()).or(shown.why.clone()),
             spells: problem.earlier_spells,
@@ -68,10 +70,10 @@ impl OutageHeadline {
         view: &QuorumView,
         subject: &SubjectView,
         assessment: HealthAssessment,
-        cause: PageCause,
+        cause: Cause,
     ) -> Self {
         let absent = || missing_votes::describe_absent_agents(view, subject);
-        let missing_votes = if cause == PageCause::NoQuorum {
+        let missing_votes = if cause == Cause::NoQuorum {
             absent().or_else(|| missing_votes::describe_dissenting_agents(view, subject))
         } else if assessment.health == Health::Failing && subject.margin < 0 {
             absent()
@@ -84,11 +86,12 @@ impl OutageHeadline {
     }
 
     pub fn span(&self) -> Option<OutageSpan> {
-        Some(OutageSpan { since_ms: self.since_ms?, earlier_spells: self.spells })
+        let span = OutageSpan::unbroken(self.since_ms?);
+        Some(OutageSpan { earlier_spells: self.spells, has_changed_state: self.has_changed_state, ..span })
     }
 
     /// Formats the headline, such as `dep is down for 3 min: the process exited`. `length_suffix` is from
-    /// [`OutageSpan::headline_suffix`], or empty for a headline that must stay true as time passes.
+    /// [`crate::span::headline_suffix`], or empty for a headline that must stay true as time passes.
     pub(crate) fn headline(&self, length_suffix: &str, why: Option<&str>) -> String {
         let mut headline = format!("{}{length_suffix}", self.what);
         headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
@@ -98,10 +101,10 @@ impl OutageHeadline {
 }
 
 /// The words that follow the subject's name in the headline of a page with this `cause`, such as `keeps crashing`.
-fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: PageCause) -> &'static str {
+fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: Cause) -> &'static str {
     match (assessment.health, assessment.reason) {
-        (Health::Ok | Health::Unknown, _) if cause == PageCause::CrashLoop => "keeps crashing",
-        (Health::Ok, _) if cause == PageCause::WantsHuman => "needs attention",
+        (Health::Ok | Health::Unknown, _) if cause == Cause::CrashLoop => "keeps crashing",
+        (Health::Ok, _) if cause == Cause::WantsHuman => "needs attention",
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
@@ -116,7 +119,7 @@ fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: Page
         (Health::Ok | Health::Unknown, _) => {
             if assessment.first_tick == Some(FirstTick::Failed) {
                 "is failing"
-            } else if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) {
+            } else if matches!(cause, Cause::NoQuorum | Cause::Unheard) {
                 "is reported down"
             } else {
                 "is not shown to work"
@@ -153,7 +156,7 @@ mod tests {
         for (reason, expected) in [(Reason::CannotSee, "is failing"), (Reason::Exited, "is down")] {
             let found =
                 HealthAssessment { health: Health::Failing, reason: Some(reason), vendors: 2, first_tick: None };
-            assert_eq!(state_phrase(&subject, found, PageCause::StillDown), expected);
+            assert_eq!(state_phrase(&subject, found, Cause::StillDown), expected);
         }
     }
 }

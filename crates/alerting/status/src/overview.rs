@@ -3,9 +3,10 @@
 mod headline;
 
 use super::OverallStatus;
-use super::health::{self, Health};
-use super::problems::{self, Problem, ProblemKind, Severity};
-use super::results::RepairResults;
+use super::health::Health;
+use super::problems::{self, Problem, Severity};
+use super::results::LastResults;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
@@ -18,14 +19,14 @@ pub struct NodeOverview {
     pub view: QuorumView,
     /// The node's problems, most important first.
     pub problems: Vec<Problem>,
-    pub results: RepairResults,
+    pub results: LastResults,
     pub headline: Headline,
     pub counts: Counts,
 }
 
 impl NodeOverview {
     /// Sets the status and the notes of `view` from `problems`. Nothing else decides a node's status.
-    pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: RepairResults) -> Self {
+    pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: LastResults) -> Self {
         problems::sort_by_importance(&mut problems);
         let status = if view.vendors_live < view.threshold {
             OverallStatus::Lost
@@ -40,7 +41,7 @@ impl NodeOverview {
     }
 
     /// Decides the counts and the headline of a view that has its status, such as an agent's own.
-    pub fn from_decided_view(view: QuorumView, problems: Vec<Problem>, results: RepairResults) -> Self {
+    pub fn from_decided_view(view: QuorumView, problems: Vec<Problem>, results: LastResults) -> Self {
         let counts = headline::count_subjects(&view, &problems);
         let overview = Self { view, problems, results, counts, headline: Headline::default() };
         Self { headline: headline::decide_headline(&overview), ..overview }
@@ -72,7 +73,7 @@ impl NodeOverview {
 
         parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
         for subject in &view.subjects {
-            let health = health::assess(view, subject).health;
+            let health = subject.assessment().health;
             if !matches!(health, Health::Ok | Health::Unknown) {
                 parts.push(format!("{}: {}", subject.name, health.as_str()));
             }
@@ -88,14 +89,14 @@ impl NodeOverview {
     pub fn health_or_repair_problem(&self, name: &str) -> Option<&Problem> {
         self.problems
             .iter()
-            .find(|problem| problem.kind.is_health_or_repair() && problem.subject.as_deref() == Some(name))
+            .find(|problem| problem.cause.is_health_or_repair() && problem.subject.as_deref() == Some(name))
     }
 
     /// The overview as it would be without the warnings that leave every subject working, except for the open page of
     /// `subject`.
     pub fn without_warnings(mut self, subject: &str) -> Self {
         let is_its_page =
-            |problem: &Problem| problem.kind == ProblemKind::Recovering && problem.subject.as_deref() == Some(subject);
+            |problem: &Problem| problem.cause == Cause::Recovering && problem.subject.as_deref() == Some(subject);
         self.problems.retain(|problem| !is_mere_warning(problem) || is_its_page(problem));
         Self::new(self.view, self.problems, self.results)
     }
@@ -119,7 +120,7 @@ impl NodeOverview {
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
     pub fn is_starting(&self) -> bool {
-        let is_start = |problem: &Problem| problem.kind == ProblemKind::Starting;
+        let is_start = |problem: &Problem| problem.cause == Cause::Starting;
         self.problems.iter().any(is_start)
             && self.problems.iter().all(|problem| is_start(problem) || problem.severity == Severity::Notice)
     }
@@ -139,7 +140,7 @@ impl NodeOverview {
     pub fn encode(self) -> QuorumView {
         let list = ProblemList {
             problems: self.problems.into_iter().map(Into::into).collect(),
-            results: self.results.encode(),
+            results: self.results.steps,
             newest_runbook_receipt: self.results.newest_runbook_receipt,
             headline: Some(self.headline),
             counts: Some(self.counts),
@@ -153,7 +154,7 @@ impl NodeOverview {
         Self {
             view,
             problems: list.problems.into_iter().map(Into::into).collect(),
-            results: RepairResults::decode(&list.results, list.newest_runbook_receipt),
+            results: LastResults { steps: list.results, newest_runbook_receipt: list.newest_runbook_receipt },
             headline: list.headline.unwrap_or_default(),
             counts: list.counts.unwrap_or_default(),
         }
@@ -168,11 +169,11 @@ impl NodeOverview {
 fn problem_notes(problem: &Problem) -> impl Iterator<Item = String> {
     let repair =
         problem.subject.as_ref().zip(problem.repair.as_ref()).map(|(name, repair)| format!("{name}: {repair}"));
-    let recovery = if problem.kind == ProblemKind::Journal { problem.next_step.clone() } else { None };
+    let recovery = if problem.cause == Cause::Journal { problem.next_step.clone() } else { None };
 
-    // `ProblemKind::Repair` means that the subject is healthy but its repair has not finished. Show only the note on
+    // `Cause::Repair` means that the subject is healthy but its repair has not finished. Show only the note on
     // the repair, and omit `text`, which describes the subject's health.
-    let is_only_repair = problem.kind == ProblemKind::Repair && repair.is_some();
+    let is_only_repair = problem.cause == Cause::Repair && repair.is_some();
     let text = if is_only_repair { None } else { Some(problem.text.clone()) };
     [text, repair, recovery].into_iter().flatten()
 }
@@ -189,7 +190,8 @@ pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> +
 
 /// Whether the problem leaves every subject and the committee working.
 fn is_mere_warning(problem: &Problem) -> bool {
-    problem.kind.is_node_warning() || matches!(problem.kind, ProblemKind::RolledBack | ProblemKind::Recovering)
+    problem.cause.is_k3s_warning()
+        || matches!(problem.cause, Cause::K3sConfigRolledBack | Cause::K3sRolledBack | Cause::Recovering)
 }
 
 /// One line for all personas that are off on purpose. `None` if `problems` has none.

@@ -9,12 +9,11 @@
 //!    add it instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own
 //!    unprivileged user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait
 //!    for another process.
-//! 2. Use a [`ProblemKind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks
-//!    whether it pages, in [`Problem::page_cause`].
+//! 2. Use a [`Cause`] that fits, or add a row to its table.
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
 //! ```text
-//! Problem::new(ProblemKind::Post, Severity::Warning, "guard post 2 is not staffed", "Run `zeta-bft posts`.")
+//! Problem::new(Cause::Post, Severity::Warning, "guard post 2 is not staffed", "Run `zeta-bft posts`.")
 //!     .with_subject("otto")
 //! ```
 //!
@@ -47,19 +46,18 @@ pub mod warden;
 mod wire;
 pub mod wrappers;
 
+pub(crate) use handling::usual_attention;
 pub use zeta_bft_alerter::rules::AWAITS_APPLY;
 
-use crate::attention::Attention;
 use crate::prospect::RepairProspect;
-use crate::span::OutageSpan;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_outages::BadSpells;
+use zeta_bft_outages::OutageSpan;
 
 /// The next step while no configuration can be loaded.
 const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
@@ -87,122 +85,10 @@ closed_set!(
     }
 );
 
-closed_set!(
-    /// The kind of problem, with its name in the output of `--json`. Problems of equal severity are listed in this
-    /// order. gRPC carries the variant's own name, so a released variant keeps it.
-    #[derive(Default, Serialize, Deserialize)]
-    ProblemKind {
-        NotSetUp = "not_set_up",
-        NoAccess = "no_access",
-        WardenDown = "warden_down",
-        /// A file system that zeta-bft or a persona writes to is full, or nearly so.
-        Disk = "disk_full",
-        Journal = "node",
-        /// The journal's file was deleted, moved or replaced while the warden has it open.
-        JournalLost = "journal_lost",
-        Configuration = "config_invalid",
-        NoQuorum = "no_quorum",
-        ExecutorDown = "executor_down",
-        /// The k3s collector or the evidence service is needed, and does not report.
-        CollectorDown = "collector_down",
-        /// The node is so slow that the agents' timers keep firing late.
-        TooSlow = "too_slow",
-        Failing = "failing",
-        NoGoodTick = "no_good_tick",
-        /// Most of the persona's recent ticks failed, but never enough in a row for a repair.
-        TicksFail = "ticks_fail",
-        /// The unit has often crashed, but never stayed down.
-        CrashesOften = "crashes_often",
-        /// A configured credential fails, or a certificate expires soon.
-        Credential = "credential",
-        /// The persona's ticks have failed since its CLI or its settings changed.
-        BadUpdate = "bad_update",
-        /// A settings file of the persona's CLI is damaged, and only the operator may restore it.
-        SettingsDamaged = "settings_damaged",
-        /// A tick has removed a restriction from the settings of the persona's CLI.
-        SettingsLoosened = "settings_loosened",
-        Blocked = "blocked",
-        Stalled = "stalled",
-        /// The k3s node is short of disk space, memory or another resource, or soon will be.
-        Pressure = "pressure",
-        /// Pods on the k3s node fail.
-        Workload = "workload",
-        /// A configuration file of a running k3s has a mistake.
-        K3sConfig = "k3s_config",
-        ClusterDns = "cluster_dns",
-        /// This node's k3s works, but another server or the tunnel to one does not.
-        K3sCluster = "k3s_cluster",
-        /// A probe cannot run, or a persona's `when` or `progress` command fails.
-        CheckFails = "check_fails",
-        /// The subject has neither a process nor a probe, so it counts as healthy whatever happens.
-        Unchecked = "unchecked",
-        Agent = "agent",
-        Stopped = "stopped",
-        Unknown = "unknown",
-        /// The subject is healthy now, but its repair is still in progress or is paused.
-        Repair = "repair",
-        /// The subject works now, but the page about its outage is still open.
-        Recovering = "recovering",
-        /// A runbook has put back an earlier k3s or configuration, which still replaces the installed one.
-        RolledBack = "rolled_back",
-        TooFewVotes = "too_few_votes",
-        Budget = "budget",
-        /// The repair policy was edited, and the daemons still run with the old one.
-        Unapplied = "config_unapplied",
-        /// The rolling restart after a NixOS switch has stopped with an error.
-        RolloutFailed = "rollout_failed",
-        /// A process still runs the version of zeta-bft from before an upgrade.
-        OldVersion = "old_version",
-        Freeze = "node",
-        Hold = "hold",
-        PagesUndelivered = "pages_undelivered",
-        Post = "post",
-        Fleet = "fleet",
-        Starting = "starting",
-        /// A local file system is nearly full.
-        DiskLow = "disk_low",
-        DiskReadOnly = "disk_read_only",
-        /// Services, mounts or sockets that are no subjects have failed.
-        UnitFailed = "unit_failed",
-        /// The node has recently booted without a clean shutdown.
-        UncleanBoot = "unclean_boot",
-        /// A persona's CLI was recently updated and is still being evaluated, or was rolled back.
-        CliChanged = "cli_changed",
-        SettingsRestored = "settings_restored",
-        /// A running tick has printed nothing for some minutes.
-        NoOutput = "no_output",
-        Idle = "idle",
-        /// The operator has stopped the reminders of an open page.
-        Acknowledged = "acknowledged",
-        /// A problem that fits no other kind, such as an unknown kind from a warden of another version.
-        #[default]
-        #[serde(other)]
-        Other = "node",
-    }
-);
-
-impl ProblemKind {
-    /// Whether this kind reports a subject's health.
-    pub const fn is_health(self) -> bool {
-        matches!(self, Self::Failing | Self::NoGoodTick | Self::Blocked | Self::Stopped | Self::Unknown)
-    }
-
-    /// Whether this kind reports a subject's health or its repair. A subject has at most one such problem.
-    pub const fn is_health_or_repair(self) -> bool {
-        self.is_health() || matches!(self, Self::Repair | Self::Starting)
-    }
-
-    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods, files or network, as
-    /// opposed to a subject's fault.
-    pub const fn is_node_warning(self) -> bool {
-        matches!(self, Self::Pressure | Self::Workload | Self::K3sConfig | Self::ClusterDns | Self::K3sCluster)
-    }
-}
-
 /// One entry of the node's problem list: what is wrong, how serious that is, and what to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problem {
-    pub kind: ProblemKind,
+    pub cause: Cause,
     pub severity: Severity,
     /// The affected subject, or `None` if the problem concerns the whole node.
     pub subject: Option<String>,
@@ -229,7 +115,7 @@ pub struct Problem {
     pub repair: Option<String>,
     /// The repairs that have run for this problem.
     pub tried: Option<String>,
-    /// Whether a person must act, if that is not [as usual](Attention::default_for).
+    /// Whether a person must act, if that is not as usual for its cause.
     pub attention: Option<Attention>,
     pub next_step: Option<String>,
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
@@ -238,8 +124,6 @@ pub struct Problem {
     /// The facts from which the response to a subject's state was decided, so that a reader with details can decide
     /// again.
     pub prospect: Option<RepairProspect>,
-    /// The cause of this problem's page, if its kind has several.
-    pub cause: Option<PageCause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,
@@ -254,8 +138,8 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub fn new(kind: ProblemKind, severity: Severity, text: impl Into<String>, next_step: impl Into<String>) -> Self {
-        Self { kind, severity, text: text.into(), next_step: Some(next_step.into()), ..Self::default() }
+    pub fn new(cause: Cause, severity: Severity, text: impl Into<String>, next_step: impl Into<String>) -> Self {
+        Self { cause, severity, text: text.into(), next_step: Some(next_step.into()), ..Self::default() }
     }
 
     pub fn with_subject(self, subject: impl Into<String>) -> Self {
@@ -273,31 +157,27 @@ impl Problem {
         Self { is_normal_at_start: is_normal, ..self }
     }
 
-    pub fn with_page_cause(self, cause: PageCause) -> Self {
-        Self { cause: Some(cause), ..self }
-    }
-
     pub fn span(&self) -> Option<OutageSpan> {
-        Some(OutageSpan { since_ms: self.since_ms?, earlier_spells: self.earlier_spells })
+        Some(OutageSpan { earlier_spells: self.earlier_spells, ..OutageSpan::unbroken(self.since_ms?) })
     }
 
     /// Whether it only says that a persona is off on purpose.
     pub fn is_persona_off(&self) -> bool {
-        self.kind == ProblemKind::Stopped && self.severity == Severity::Notice
+        self.cause == Cause::Stopped && self.severity == Severity::Notice
     }
 
     /// Whether a subject's details can add to it. If the subject works, only the agents know why it needs attention.
     pub fn can_use_subject_details(&self) -> bool {
-        self.kind.is_health() || (self.kind == ProblemKind::Repair && self.attention() == Attention::Needed)
+        self.cause.is_health() || (self.cause == Cause::Repair && self.attention() == Attention::Needed)
     }
 
     pub fn attention(&self) -> Attention {
-        self.attention.unwrap_or(Attention::default_for(self.kind, self.severity))
+        self.attention.unwrap_or(usual_attention(self.cause, self.severity))
     }
 
     /// Whether it says that a subject does not work while the operator holds it.
     pub fn is_down_under_hold(&self) -> bool {
-        matches!(self.kind, ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked)
+        matches!(self.cause, Cause::Failing | Cause::NoGoodTick | Cause::Blocked)
             && self.attention() == Attention::IfUnintended
     }
 
@@ -306,7 +186,7 @@ impl Problem {
     pub fn shown_severity(&self) -> Severity {
         if self.is_down_under_hold() {
             Severity::Warning
-        } else if self.kind == ProblemKind::Blocked && self.attention() == Attention::Needed {
+        } else if self.cause == Cause::Blocked && self.attention() == Attention::Needed {
             Severity::Error
         } else {
             self.severity
@@ -316,7 +196,7 @@ impl Problem {
     /// The problem as it appears in the output of `--json`. Fields may be added, but never renamed.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
-            "kind": self.kind.as_str(),
+            "kind": self.cause.listed_kind(),
             "severity": self.severity.as_str(),
             "subject": self.subject,
             "text": self.text,
@@ -335,7 +215,7 @@ impl Problem {
 
 /// Puts the most important problem first.
 pub fn sort_by_importance(problems: &mut [Problem]) {
-    problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.kind));
+    problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.cause));
 }
 
 /// Collects problems with slow agents, the fleet, disks, rollbacks, page delivery, the rollout and the wrappers.

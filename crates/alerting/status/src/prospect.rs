@@ -11,12 +11,11 @@ mod plan;
 mod unit_note;
 
 use crate::advice;
-use crate::attention::Attention;
 use crate::health::{Health, HealthAssessment};
 use crate::runbooks::progress;
 use crate::site::LocalSetup;
-use crate::span::OutageSpan;
 use std::time::Duration;
+use zeta_bft_causes::Attention;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
@@ -26,6 +25,7 @@ use zeta_bft_core::protocol::warden::facts::{self, NextAction, PlannedRepair, Se
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::prospect::Instruction;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_outages::OutageSpan;
 
 const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
 /// After this long, an outage that a repair has not ended asks for a person if it lasts.
@@ -91,7 +91,10 @@ impl SubjectContext<'_> {
     }
 
     fn is_repair_overdue(self) -> bool {
-        self.has_failed_repair() && self.span.is_some_and(|span| span.length(self.now_ms) >= REPAIR_OVERDUE_AFTER)
+        self.has_failed_repair()
+            && self.span.is_some_and(|span| {
+                Duration::from_millis(self.now_ms.saturating_sub(span.start_ms())) >= REPAIR_OVERDUE_AFTER
+            })
     }
 }
 
@@ -131,7 +134,7 @@ impl RepairProspect {
 
     /// What the view alone shows, for a subject that the warden has not listed with its prospect.
     pub fn from_view(view: &QuorumView, subject: &SubjectView, setup: &LocalSetup) -> Self {
-        let assessment = crate::health::assess(view, subject);
+        let assessment = subject.assessment();
         let context = SubjectContext { view, subject, assessment, setup, span: None, now: Timestamp::ZERO, now_ms: 0 };
         let prospect = ladder::prospect_from_view(context);
         Self { instruction: prioritized_instruction(context, prospect.instruction), ..prospect }

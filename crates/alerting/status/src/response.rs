@@ -26,18 +26,17 @@ pub(crate) use observed::{HeadlineCause, ObservedOutage};
 pub(crate) use tried::NOTHING_TRIED;
 pub use tried::summary as tried;
 
-use crate::attention::Attention;
-use crate::health::{self, Health, HealthAssessment};
+use crate::health::{Health, HealthAssessment};
 use crate::outage::OutageHeadline;
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::problems::{Problem, Severity};
 use crate::prospect::RepairProspect;
 use crate::site::LocalSetup;
-use crate::span::OutageSpan;
 use crate::wording;
 use details::SubjectDetails;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
+use zeta_bft_outages::OutageSpan;
 
 /// What the warden knows of one subject.
 #[derive(Clone, Copy)]
@@ -57,7 +56,7 @@ pub struct SubjectSituation<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct PageInDelivery<'a> {
-    pub cause: PageCause,
+    pub cause: Cause,
     /// What was observed when the page was raised. `None` if it is not about an outage.
     pub outage: Option<&'a OutageHeadline>,
 }
@@ -67,7 +66,7 @@ pub struct PageInDelivery<'a> {
 pub struct FaultResponse {
     pub assessment: HealthAssessment,
     /// How the subject is listed. `None` if it works, and has no repair.
-    pub listing: Option<(ProblemKind, Severity)>,
+    pub listing: Option<(Cause, Severity)>,
     /// One line on the subject's health.
     pub summary: String,
     /// The listed problem that `summary` states, if the subject's health does not show it.
@@ -91,7 +90,7 @@ struct AssessedSituation<'a> {
     situation: SubjectSituation<'a>,
     details: &'a SubjectDetails,
     assessment: HealthAssessment,
-    listing: Option<(ProblemKind, Severity)>,
+    listing: Option<(Cause, Severity)>,
     /// A listed problem that says why the subject's health is unknown, or that it only seems to work.
     underlying: Option<&'a Problem>,
 }
@@ -100,7 +99,7 @@ struct AssessedSituation<'a> {
 pub fn decide_response(situation: SubjectSituation<'_>, details: Option<&SubjectDetails>) -> FaultResponse {
     let no_details = SubjectDetails::default();
     let details = details.unwrap_or(&no_details);
-    let by_agents = health::assess(situation.view, situation.subject);
+    let by_agents = situation.subject.assessment();
     let assessment = if details.is_frozen { by_agents.with_frozen_unit() } else { by_agents };
     let listing = observed::listed_kind_and_severity(situation, assessment);
     let assessed = AssessedSituation {
@@ -139,28 +138,24 @@ pub fn decide_response(situation: SubjectSituation<'_>, details: Option<&Subject
 fn underlying_problem<'a>(
     situation: SubjectSituation<'a>,
     assessment: HealthAssessment,
-    listing: Option<(ProblemKind, Severity)>,
+    listing: Option<(Cause, Severity)>,
 ) -> Option<&'a Problem> {
     let is_unexplained = match listing {
         None => true,
-        Some((kind, _)) => {
-            assessment.health == Health::Unknown && matches!(kind, ProblemKind::Unknown | ProblemKind::NoGoodTick)
-        }
+        Some((kind, _)) => assessment.health == Health::Unknown && matches!(kind, Cause::Unknown | Cause::NoGoodTick),
     };
     if !is_unexplained {
         return None;
     }
 
-    let is_underlying = |problem: &&Problem| match problem.kind {
-        ProblemKind::TicksFail
-        | ProblemKind::Credential
-        | ProblemKind::CheckFails
-        | ProblemKind::Stalled
-        | ProblemKind::SettingsDamaged => problem.severity > Severity::Notice,
+    let is_underlying = |problem: &&Problem| match problem.cause {
+        Cause::TicksFail | Cause::Credential | Cause::CheckFails | Cause::Stalled | Cause::SettingsDamaged => {
+            problem.severity > Severity::Notice
+        }
         // A job that has not succeeded since it failed, or a unit that is down while there is no quorum.
-        ProblemKind::Failing => true,
+        Cause::Failing => true,
         // A page has its own field for a subject that is up again.
-        ProblemKind::Recovering => situation.page.is_none() && listing.is_none(),
+        Cause::Recovering => situation.page.is_none() && listing.is_none(),
         _ => false,
     };
 
@@ -171,17 +166,17 @@ fn underlying_problem<'a>(
 
 impl<'a> AssessedSituation<'a> {
     /// The listed problem of this kind that concerns the subject or the whole node.
-    fn find_problem(self, kind: ProblemKind) -> Option<&'a Problem> {
+    fn find_problem(self, kind: Cause) -> Option<&'a Problem> {
         let concerns =
             |problem: &Problem| problem.subject.as_ref().is_none_or(|name| *name == self.situation.subject.name);
-        self.situation.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
+        self.situation.problems.iter().find(|problem| problem.cause == kind && concerns(problem))
     }
 
     /// Whether the summary must state `problem`, because the agents' view of the subject would hide it: a failure that
     /// they do not see, an open page, or an error or a stall of a subject that they find healthy.
     fn belongs_in_summary(self, problem: &Problem) -> bool {
-        let is_trouble = problem.severity == Severity::Error || problem.kind == ProblemKind::Stalled;
-        matches!(problem.kind, ProblemKind::Failing | ProblemKind::Recovering)
+        let is_trouble = problem.severity == Severity::Error || problem.cause == Cause::Stalled;
+        matches!(problem.cause, Cause::Failing | Cause::Recovering)
             || (self.assessment.health == Health::Ok && is_trouble)
     }
 
@@ -199,8 +194,7 @@ impl<'a> AssessedSituation<'a> {
     /// hold has a reason of its own.
     fn hold_while_down(self) -> Option<&'a HoldView> {
         let SubjectSituation { view, subject, page, .. } = self.situation;
-        let is_down =
-            matches!(self.listing, Some((ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked, _)));
+        let is_down = matches!(self.listing, Some((Cause::Failing | Cause::NoGoodTick | Cause::Blocked, _)));
         if !is_down || page.is_some() {
             return None;
         }
@@ -211,25 +205,18 @@ impl<'a> AssessedSituation<'a> {
 
     /// The problem that the executor is down, if that is what keeps the subject from being repaired.
     fn executor_down_problem(self) -> Option<&'a Problem> {
-        if self.needs_repair_step() { self.find_problem(ProblemKind::ExecutorDown) } else { None }
+        if self.needs_repair_step() { self.find_problem(Cause::ExecutorDown) } else { None }
     }
 
-    /// The span of the subject's problem, from the earliest start that any source knows.
+    /// The span of the subject's problem. A unit that is stopped or held has no outage, so systemd dates it.
     fn span(self) -> Option<OutageSpan> {
-        let AssessedSituation { situation, details, assessment, .. } = self;
+        let AssessedSituation { situation, details, .. } = self;
         if situation.page.is_some() {
             return situation.span;
         }
 
-        // The warden may have started after the ticks began to fail, or the unit went down.
-        let failing_since_ms = details.ticks.as_ref().and_then(|ticks| ticks.failing_since_ms);
-        let starts = [
-            self.underlying.map_or(situation.span.map(|span| span.since_ms), |problem| problem.since_ms),
-            failing_since_ms.filter(|_| assessment.has_fault() && self.underlying.is_none()),
-            details.down_since_ms,
-        ];
-        let since_ms = starts.into_iter().flatten().min()?;
-        Some(OutageSpan { since_ms, earlier_spells: situation.span.and_then(|span| span.earlier_spells) })
+        let listed = self.underlying.map_or(situation.span, Problem::span);
+        details.down_since_ms.map(OutageSpan::unbroken).into_iter().chain(listed).min_by_key(|span| span.since_ms)
     }
 
     /// Lists the repairs that have run within `span`. `None` if the subject's receipts were not read.

@@ -13,12 +13,11 @@ use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};
 use zeta_bft_settings::platform::current_platform;
 
-impl HealthAssessment {
-    /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
-    pub fn is_declared_stopped(self, subject: &SubjectView) -> bool {
-        let is_stopped_persona = self.health == Health::Stopped && subject.kind == KindName::Persona;
-        is_stopped_persona && self.reason.is_some_and(|reason| is_declared_stop(&subject.name, reason))
-    }
+/// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
+pub fn is_declared_stopped(subject: &SubjectView) -> bool {
+    let HealthAssessment { health, reason, .. } = subject.assessment();
+    let is_stopped_persona = health == Health::Stopped && subject.kind == KindName::Persona;
+    is_stopped_persona && reason.is_some_and(|reason| is_declared_stop(&subject.name, reason))
 }
 
 /// Whether the configuration explains why a persona's unit is not running. NixOS masks the unit of a `stopped` persona,

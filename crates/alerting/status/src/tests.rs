@@ -7,22 +7,21 @@ mod problem_list;
 mod responses;
 mod view;
 
-use super::problems::ProblemKind;
 use super::receipts::Receipts;
 use super::site::LocalSetup;
 use super::tracker::ProblemTracker;
 use super::*;
 use crate::problems::{Problem, Severity};
-use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
+use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{DuePage, PageTrigger, Topic};
+use zeta_bft_causes::{Cause, EndEvidence};
 use zeta_bft_core::fixture::{SECOND, all_well, detailed_receipt, healthy, now, policy, receipt, said};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
 use zeta_bft_core::protocol::statement::{Receipt, ReceiptKind, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{self, NextAction, RepairObstacle, Restraint, SubjectFacts};
-use zeta_bft_core::protocol::warden::gate::FleetAlert;
+use zeta_bft_core::protocol::warden::gate::{FleetAlert, FleetCause};
 use zeta_bft_core::wire::decode_envelope;
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_published::warnings::Warning;
@@ -33,7 +32,7 @@ fn shown(view: &WardenView) -> v1::QuorumView {
 
 fn shown_by(view: &WardenView, policy: &Policy, isolation: bool) -> v1::QuorumView {
     quorum_view(
-        view,
+        &zeta_bft_core::fixture::assessed(view, policy),
         ViewContext { roster: &roster(), policy, is_isolated: isolation, has_disk_trouble: false, now: now() },
         None,
         |_| None,
@@ -43,6 +42,7 @@ fn shown_by(view: &WardenView, policy: &Policy, isolation: bool) -> v1::QuorumVi
 fn tracked(tracker: &ProblemTracker, view: &WardenView, now: Timestamp, unix_ms: u64) -> NodeOverview {
     let background =
         ViewContext { roster: &roster(), policy: &policy(), is_isolated: true, has_disk_trouble: false, now };
+    let view = &zeta_bft_core::fixture::assessed(view, &policy());
     tracker.overview(view_without_status(view, background, |_| None), view, background, unix_ms)
 }
 
@@ -52,8 +52,20 @@ fn tracker() -> ProblemTracker {
     tracker
 }
 
-fn kinds(overview: &NodeOverview) -> Vec<ProblemKind> {
-    overview.problems.iter().map(|problem| problem.kind).collect()
+/// A log of outages that has seen `facts` at this Unix time.
+pub(crate) fn log_of(facts: &WardenFacts, unix_ms: u64) -> zeta_bft_outages::OutageLog {
+    let mut log = zeta_bft_outages::OutageLog::resume(Default::default(), Default::default(), Timestamp::ZERO);
+    log.observe(zeta_bft_outages::ClockReading { boot: now(), unix_ms }, facts);
+    log
+}
+
+fn set_facts(tracker: &ProblemTracker, facts: WardenFacts) {
+    let log = log_of(&facts, 9000);
+    tracker.set_facts(facts, &log);
+}
+
+fn kinds(overview: &NodeOverview) -> Vec<Cause> {
+    overview.problems.iter().map(|problem| problem.cause).collect()
 }
 
 fn with_otto(verdict: Verdict, class: Option<FaultClass>, reason: Reason) -> WardenView {

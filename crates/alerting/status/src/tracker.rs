@@ -1,26 +1,26 @@
 //! Builds the warden's list of problems. It also tracks what one snapshot of the warden's state cannot show: when each
-//! problem began, whether the node is still starting, and whether repairs helped.
+//! problem was first seen, and whether the node is still starting.
 
 use super::ViewContext;
 use super::committee::{self, WardenKnowledge};
 use super::overview::NodeOverview;
 use super::problems::node_watch::{self, OpenPage};
-use super::problems::{Problem, ProblemKind, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
-use super::results::RepairResults;
+use super::problems::{Problem, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
+use super::results::LastResults;
 use super::site::LocalSetup;
-use super::span::OutageSpan;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{DiskDependencies, ProblemStarts, Topic};
+use zeta_bft_alerter::{DiskDependencies, PageState, Topic};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{DownCause, PartOfUnit};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth, WardenFacts};
-use zeta_bft_core::protocol::warden::{PageCause, WardenEvent};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_outages::{Downtimes, OutageSpan};
 use zeta_bft_published::warnings::Warning;
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
@@ -42,15 +42,15 @@ struct TrackerState {
     daily_limits: BTreeMap<String, BudgetSpent>,
     facts: WardenFacts,
     warnings: Vec<Problem>,
-    node_warnings: Vec<(PageCause, Warning)>,
+    node_warnings: Vec<(Cause, Warning)>,
     unchecked: Vec<Problem>,
     unclean_boot: Option<Problem>,
     acks: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
-    first_seen_ms: BTreeMap<(ProblemKind, Option<String>, Option<String>), u64>,
-    starts: ProblemStarts,
-    results: RepairResults,
-    have_results_changed: bool,
+    first_seen_ms: BTreeMap<(Cause, Option<String>, Option<String>), u64>,
+    pages: PageState,
+    downtimes: Downtimes,
+    results: LastResults,
 }
 
 impl ProblemTracker {
@@ -90,18 +90,21 @@ impl ProblemTracker {
         self.lock_state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
-    pub fn set_facts(&self, facts: WardenFacts) {
-        self.lock_state().facts = facts;
+    /// Stores the core's facts, and what the log of outages has made of them.
+    pub fn set_facts(&self, facts: WardenFacts, log: &zeta_bft_outages::OutageLog) {
+        let mut state = self.lock_state();
+        state.facts = facts;
+        state.downtimes = log.downtimes();
+        state.results = LastResults::from_record(log.record());
     }
 
-    /// Stores when outages and problems began. The alerter knows that across restarts.
-    pub fn set_problem_starts(&self, starts: ProblemStarts) {
-        self.lock_state().starts = starts;
+    pub fn set_page_state(&self, pages: PageState) {
+        self.lock_state().pages = pages;
     }
 
-    /// Whether a page about the subject's outage is open.
-    pub fn has_open_page(&self, subject: &str) -> bool {
-        self.lock_state().starts.open_pages.contains_key(subject)
+    /// Each subject whose outage has an open page, with the start that its first page gave.
+    pub fn open_outages(&self) -> BTreeMap<String, u64> {
+        self.lock_state().pages.open_outages.clone()
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
@@ -116,7 +119,7 @@ impl ProblemTracker {
     }
 
     /// Stores the agents' warnings about other units and about disks.
-    pub fn set_node_warnings(&self, warnings: Vec<(PageCause, Warning)>) {
+    pub fn set_node_warnings(&self, warnings: Vec<(Cause, Warning)>) {
         self.lock_state().node_warnings = warnings;
     }
 
@@ -131,22 +134,6 @@ impl ProblemTracker {
 
     pub fn set_runbooks(&self, runbooks: RunbookOverview) {
         self.lock_state().setup.runbooks = runbooks;
-    }
-
-    pub fn update_repair_results(&self, event: &WardenEvent) {
-        let mut state = self.lock_state();
-        state.have_results_changed |= state.results.on_event(event);
-    }
-
-    pub fn restore_repair_results(&self, results: RepairResults) {
-        self.lock_state().results = results;
-    }
-
-    /// The results of the recent repairs, if they have changed since the last call.
-    pub fn take_changed_results(&self) -> Option<RepairResults> {
-        let mut state = self.lock_state();
-        let have_changed = std::mem::take(&mut state.have_results_changed);
-        have_changed.then(|| state.results.clone())
     }
 
     /// Completes `view` with the node's problem list and overall status. `view` must be the result of
@@ -172,12 +159,18 @@ impl ProblemTracker {
         let mut problems = committee::problems(&view, snapshot, context, knowledge);
         problems.extend(outside_problems);
         problems.extend(view.subjects.iter().filter_map(|subject| state.budget_problem(&view, subject, context)));
-        problems.extend(recovering::problems(&view, &state.starts.open_pages, &problems, &state.setup, now_ms));
+        problems.extend(recovering::problems(
+            &view,
+            &state.pages.open_outages,
+            &state.downtimes,
+            &problems,
+            &state.setup,
+            now_ms,
+        ));
 
         state.collapse_startup_problems(&mut problems, &view, context.now);
         let problems = state.add_start_times(problems, now_ms);
-        let results = state.results.clone().with_spent_ladders(&view);
-        NodeOverview::new(view, problems, results)
+        NodeOverview::new(view, problems, state.results.clone())
     }
 }
 
@@ -199,13 +192,13 @@ impl TrackerState {
         let mut problems = surveyed.to_vec();
         problems.extend(fleet::reported_problems(&self.facts, surveyed, self.setup.on_systemd));
         problems.extend(crashes::frequent_crash_problems(&self.facts, &self.setup));
-        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.setup, to_unix_ms));
-        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.setup, to_unix_ms));
-        problems.extend(crashes::failed_job_problems(&self.facts, &self.starts.problems, &self.setup));
+        problems.extend(jobs::problems(&self.facts, &self.pages.problem_starts, &self.setup, to_unix_ms));
+        problems.extend(excuses::problems(&self.facts, &self.pages.problem_starts, &self.setup, to_unix_ms));
+        problems.extend(crashes::failed_job_problems(&self.facts, &self.downtimes, &self.setup));
         problems
             .extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).chain(&self.acks).cloned());
 
-        let pages: Vec<_> = self.starts.open_pages.keys().map(|subject| self.open_page(subject)).collect();
+        let pages: Vec<_> = self.pages.open_outages.keys().map(|subject| self.open_page(subject)).collect();
         problems.extend(node_watch::problems(&self.node_warnings, &problems, &pages));
         problems
     }
@@ -251,7 +244,7 @@ impl TrackerState {
             [] => "the warden has just started and is collecting reports".to_owned(),
             names => format!("the warden has just started and is waiting for the agents of {}", names.join(", ")),
         };
-        problems.push(Problem::new(ProblemKind::Starting, Severity::Warning, text, "Wait a few seconds."));
+        problems.push(Problem::new(Cause::Starting, Severity::Warning, text, "Wait a few seconds."));
     }
 
     /// Gives each problem its earliest known start, and remembers when each was first seen.
@@ -265,13 +258,13 @@ impl TrackerState {
 
         let add_start = |(problem, topic): (Problem, &Option<Topic>)| {
             // A persona without a good tick that is then found failing keeps its start.
-            let kind = if problem.kind == ProblemKind::NoGoodTick { ProblemKind::Failing } else { problem.kind };
+            let kind = if problem.cause == Cause::NoGoodTick { Cause::Failing } else { problem.cause };
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = previously_seen.get(&key).copied().unwrap_or(now_ms);
             self.first_seen_ms.insert(key, first_seen);
 
-            let subject = if problem.kind.is_health_or_repair() { problem.subject.as_deref() } else { None };
-            if let Some(OutageSpan { since_ms, earlier_spells: earlier }) =
+            let subject = if problem.cause.is_health_or_repair() { problem.subject.as_deref() } else { None };
+            if let Some(OutageSpan { since_ms, earlier_spells: earlier, .. }) =
                 subject.and_then(|name| self.outage_span(name))
             {
                 return Problem { since_ms: Some(since_ms), earlier_spells: earlier, ..problem };
@@ -280,10 +273,11 @@ impl TrackerState {
             // Problems that share a page may have begun at different times.
             let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
             let alerter_start = match topic {
-                Some(topic) if has_own_page => self.starts.problems.get(topic),
+                Some(topic) if has_own_page => self.pages.problem_starts.get(topic),
                 _ => None,
             };
-            let start = alerter_start.copied().or_else(|| self.agent_outage_start(&problem));
+            let stop_start = || subject.and_then(|name| self.stop_start(name));
+            let start = alerter_start.copied().or_else(|| self.agent_outage_start(&problem)).or_else(stop_start);
             Problem { is_start_known: problem.since_ms.is_some(), ..problem }
                 .with_start(Some(first_seen))
                 .with_start(start)
@@ -293,7 +287,7 @@ impl TrackerState {
 
     /// When the unit of an agent that cannot vote was stopped or went down.
     fn agent_outage_start(&self, problem: &Problem) -> Option<u64> {
-        if problem.kind != ProblemKind::Agent {
+        if problem.cause != Cause::Agent {
             return None;
         }
 
@@ -301,14 +295,17 @@ impl TrackerState {
         // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
         let unit =
             self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != SubjectHealth::Unseen)?;
-        self.starts.outages.get(unit.name.as_str()).copied()
+        let name = unit.name.as_str();
+        self.outage_span(name).map(|span| span.since_ms).or_else(|| self.stop_start(name))
     }
 
-    /// When the subject's outage began, with its earlier downtime. The alerter's start is preferred, because it
-    /// outlasts a restart of the warden.
     fn outage_span(&self, name: &str) -> Option<OutageSpan> {
-        let outage = self.facts.subject(name)?.outage;
-        let since_ms = self.starts.outages.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
-        Some(OutageSpan { since_ms, earlier_spells: self.starts.earlier_spells.get(name).copied() })
+        self.downtimes.get(name)?.span
+    }
+
+    /// Since when the subject has been stopped by the operator. That is no outage, but can page.
+    fn stop_start(&self, name: &str) -> Option<u64> {
+        let topic = Topic { subject: Some(name.to_owned()), ..Topic::for_node(Cause::StillStopped) };
+        self.pages.problem_starts.get(&topic).copied()
     }
 }

@@ -13,70 +13,41 @@
 //! * A warning has ended once a quorum has checked its cause without finding it. Missing reports do not end a warning.
 
 use crate::agreement;
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::problems::{Problem, Severity};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_causes::{Cause, Reporter};
 use zeta_bft_core::protocol::forecast::{RestartForecast, TrialRestart};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::sentence::Sentence;
 use zeta_bft_published::warnings::{PublishedWarnings, Warning};
 use zeta_bft_untrusted as untrusted;
 
-/// The kind of problem under which a warning is listed.
-pub const fn problem_kind(cause: PageCause) -> ProblemKind {
-    match cause {
-        PageCause::EvictionNear | PageCause::NodeCondition => ProblemKind::Pressure,
-        PageCause::Workload | PageCause::PodsUnreadable => ProblemKind::Workload,
-        PageCause::Credential => ProblemKind::Credential,
-        PageCause::CheckFails => ProblemKind::CheckFails,
-        PageCause::K3sConfig => ProblemKind::K3sConfig,
-        PageCause::ClusterDns => ProblemKind::ClusterDns,
-        PageCause::K3sTunnel | PageCause::K3sPeer => ProblemKind::K3sCluster,
-        PageCause::DiskLow => ProblemKind::DiskLow,
-        PageCause::DiskReadOnly => ProblemKind::DiskReadOnly,
-        PageCause::UnitFailed => ProblemKind::UnitFailed,
-        _ => ProblemKind::Other,
-    }
-}
-
 /// A generic description, used when no quorum agrees on a warning's own text.
-const fn generic_text(cause: PageCause) -> &'static str {
-    match cause {
-        PageCause::EvictionNear => "a resource of the node is running out",
-        PageCause::NodeCondition => "a Node condition reports a problem",
-        PageCause::Workload => "pods are failing",
-        PageCause::PodsUnreadable => "some pods are not watched",
-        PageCause::Credential => "a credential fails",
-        PageCause::CheckFails => "a probe cannot run",
-        PageCause::K3sConfig => "k3s's configuration has a mistake",
-        PageCause::ClusterDns => "the cluster's DNS does not answer",
-        PageCause::K3sTunnel => "the tunnel to a k3s server fails",
-        PageCause::K3sPeer => "another k3s server has a problem",
-        PageCause::DiskLow => "a disk is nearly full",
-        PageCause::DiskReadOnly => "a disk has turned read-only",
-        PageCause::UnitFailed => "a unit fails",
-        _ => cause.as_str(),
+const fn generic_text(cause: Cause) -> &'static str {
+    match cause.reporter() {
+        Reporter::SubjectCheck(text) | Reporter::K3sCheck(text) | Reporter::NodeWatch(text) => text,
+        Reporter::Warden | Reporter::Fleet => cause.as_str(),
     }
 }
 
 /// Lists an agreed warning about `subject` as a problem. It is only a notice if the warning does not ask for a page.
-pub fn warning_problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Problem {
+pub fn warning_problem(warning: &Warning, cause: Cause, subject: &SubjectName) -> Problem {
     let severity = if !warning.page {
         Severity::Notice
-    } else if cause == PageCause::Credential {
+    } else if cause == Cause::Credential {
         Severity::Error
     } else {
         Severity::Warning
     };
-    let problem = Problem::new(problem_kind(cause), severity, warning.text.to_safe_line(), &warning.next_step)
-        .with_subject(subject.as_str());
+    let problem =
+        Problem::new(cause, severity, warning.text.to_safe_line(), &warning.next_step).with_subject(subject.as_str());
     Problem {
         error: warning.error.clone(),
         key: Some(warning.key.clone()),
         is_crash_loop: warning.is_crash_loop,
-        ..problem.with_page_cause(cause)
+        ..problem
     }
 }
 
@@ -115,9 +86,9 @@ impl WarningReports {
 
     /// The warnings that a quorum agrees on. A warning's `error` field needs no quorum, and may come from a single
     /// agent.
-    pub fn agreed_warnings(&self) -> Vec<(PageCause, Warning)> {
+    pub fn agreed_warnings(&self) -> Vec<(Cause, Warning)> {
         let mut agreed = Vec::new();
-        for &cause in PageCause::WARNINGS.iter().chain(PageCause::NODE_WARNINGS) {
+        for cause in Cause::subject_warnings().chain(Cause::node_watch_warnings()) {
             let all = self.files.iter().filter_map(|(_, file)| file.warnings_for(cause)).flatten();
             let keys: BTreeSet<_> = all.map(|warning| warning.key.as_str()).collect();
             agreed.extend(keys.into_iter().filter_map(|key| Some((cause, self.merge(cause, key)?))));
@@ -130,7 +101,7 @@ impl WarningReports {
     ///
     /// Its flags, start, container run and text each need a quorum too. Without one for the text, a generic text is
     /// used, and one agent's words are quoted as the error.
-    fn merge(&self, cause: PageCause, key: &str) -> Option<Warning> {
+    fn merge(&self, cause: Cause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
         let reports = agreement::quorum_group(&reports, self.quorum, |a, b| {
@@ -146,6 +117,7 @@ impl WarningReports {
         };
         let is_crash_loop = quorum_says(&|warning| warning.is_crash_loop);
         let is_ending = quorum_says(&|warning| warning.is_ending);
+        let is_full = quorum_says(&|warning| warning.is_full);
         let starts = reports.iter().filter_map(|(_, warning)| warning.since_ms);
         // The earliest time by which a quorum says that the fault had begun.
         let since_ms = starts
@@ -156,7 +128,7 @@ impl WarningReports {
             reports.iter().filter_map(|(vendor, warning)| Some((*vendor, warning.run.as_ref()?))).collect();
         let runs = agreement::quorum_group(&runs, self.quorum, |a, b| a.container == b.container).unwrap_or_default();
         let run = runs.first().map(|&(_, run)| run.clone());
-        let common = Warning { is_crash_loop, is_ending, since_ms, run, ..common.clone() };
+        let common = Warning { is_crash_loop, is_ending, is_full, since_ms, run, ..common.clone() };
 
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
@@ -211,14 +183,14 @@ impl WarningReports {
     }
 
     /// Whether a quorum has ruled out every warning of `cause`.
-    pub fn have_all_warnings_ended(&self, cause: PageCause) -> bool {
+    pub fn have_all_warnings_ended(&self, cause: Cause) -> bool {
         self.quorum_finds(|file| {
             file.warnings_for(cause).is_some_and(<[_]>::is_empty) && file.unchecked_keys(cause).is_empty()
         })
     }
 
     /// Whether a quorum has checked for this warning without finding it, and no quorum still reports it.
-    pub fn has_warning_ended(&self, cause: PageCause, key: &str) -> bool {
+    pub fn has_warning_ended(&self, cause: Cause, key: &str) -> bool {
         let lists = |file: &PublishedWarnings| file.find(cause, key).is_some();
         let has_checked = |file: &PublishedWarnings| {
             file.warnings_for(cause).is_some() && file.unchecked_keys(cause).iter().all(|other| other != key)
@@ -235,7 +207,7 @@ mod tests {
     use zeta_bft_core::wire::v1::ProblemView;
     use zeta_bft_published::sentence::Figure;
 
-    const CAUSE: PageCause = PageCause::EvictionNear;
+    const CAUSE: Cause = Cause::EvictionNear;
 
     fn warning(next_step: &str) -> Warning {
         Warning {
@@ -249,7 +221,7 @@ mod tests {
 
     fn reports(lists: &[(&str, Option<Vec<Warning>>)]) -> WarningReports {
         let files = lists.iter().map(|(vendor, list)| {
-            let causes = [(CAUSE.to_string(), list.clone())].into();
+            let causes = [(CAUSE, list.clone())].into();
             (VendorId::new(vendor).unwrap(), PublishedWarnings { causes, ..PublishedWarnings::default() })
         });
         WarningReports { files: files.collect(), quorum: 2 }
@@ -387,7 +359,7 @@ mod tests {
     #[test]
     fn an_unknown_key_does_not_end_but_the_others_of_its_cause_do() {
         let mut all = reports(&[("a", Some(Vec::new())), ("b", Some(Vec::new()))]);
-        all.files[0].1.unknown.insert(CAUSE.to_string(), vec!["/".to_owned()]);
+        all.files[0].1.unknown.insert(CAUSE, vec!["/".to_owned()]);
         assert_eq!(["/", "/var"].map(|key| all.has_warning_ended(CAUSE, key)), [false, true]);
     }
 

@@ -33,7 +33,7 @@ pub fn health_headline(subject: &SubjectView, assessment: HealthAssessment) -> S
         let advice = if current_platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
         return format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}");
     }
-    if assessment.is_declared_stopped(subject) {
+    if crate::site::is_declared_stopped(subject) {
         return format!("{name}: stopped by the configuration");
     }
     if assessment.awaits_cli() {

@@ -10,6 +10,8 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use zeta_bft_core::protocol::evidence::Attestation;
+use zeta_bft_core::protocol::health::{HealthAssessment, HealthReport};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::StateName;
@@ -144,8 +146,18 @@ impl AgentInspector {
         let own_verdict = view.attestations.iter().find(|attestation| attestation.subject == *subject);
         let class = verdicts.iter().find_map(|(_, attestation)| attestation.repairable_fault());
 
+        let incarnation = own_verdict.map_or(Incarnation::default(), |attestation| attestation.incarnation);
+        let report = |(persona, verdict): &(PersonaId, Attestation)| {
+            let voter = personas.iter().find(|voter| voter.persona == *persona)?;
+            let counts = voter.live && !voter.quarantined && voter.policy_matches != Some(false);
+            let report = HealthReport::new(&voter.vendor, self.policy.subject(subject)?, verdict, false);
+            (counts && verdict.incarnation == incarnation).then_some(report)
+        };
+        let reports: Vec<_> = verdicts.iter().filter_map(report).collect();
+
         SubjectStatus {
             subject: subject.clone(),
+            health: HealthAssessment::tally(&reports, self.roster.q()),
             state: episode.map_or(StateName::Healthy, |episode| episode.state),
             held_by: None,
             reason: if episode.is_none() { "the warden has published no state for it" } else { "" },
@@ -154,7 +166,7 @@ impl AgentInspector {
             rung: episode.map_or(Rung::default(), |episode| episode.rung),
             // Show the unit's invocation ID as this agent last observed it. The ID in the episode comes from the
             // warden, so it is outdated while the warden is down.
-            incarnation: own_verdict.map_or(Incarnation::default(), |attestation| attestation.incarnation),
+            incarnation,
             pid: None,
             class,
             verdicts,

@@ -2,11 +2,11 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::agent::AgentEvent;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_k3s::Sample;
 use zeta_bft_k3s::advice::conditions::PROBLEM_CONDITIONS;
 use zeta_bft_k3s::advice::pods::{PodFault, PodReport};
@@ -68,8 +68,14 @@ impl AgentMetrics {
         let k3s_probe = FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
-        let k3s_warnings =
-            FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
+        let k3s_warnings = FixedFamily::per_subject(
+            &mut registry,
+            "zeta_bft_k3s_warnings",
+            help,
+            &k3s,
+            "cause",
+            &Vec::from_iter(Cause::subject_warnings()),
+        );
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = PROBLEM_CONDITIONS.map(|(kind, _)| kind);
@@ -109,7 +115,7 @@ impl AgentMetrics {
             PodFault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
             k3s_pods.set([name], -1);
             checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
-            PageCause::WARNINGS.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
+            Cause::subject_warnings().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
             EvictionResource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
         }
@@ -200,7 +206,7 @@ impl AgentMetrics {
 
     /// Records how many warnings `board` has of each cause, or -1 if that is unknown.
     pub(crate) fn record_k3s_warnings(&self, subject: &SubjectName, board: &WarningBoard) {
-        for &cause in PageCause::WARNINGS {
+        for cause in Cause::subject_warnings() {
             let count = board.count(cause).and_then(|count| count.try_into().ok());
             self.k3s_warnings.set([subject.as_str(), cause.as_str()], count.unwrap_or(-1));
         }

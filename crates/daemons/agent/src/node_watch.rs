@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_causes::Cause;
 use zeta_bft_config::Settings;
 use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_evidence::local_disks;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
@@ -42,7 +42,7 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
         return;
     }
 
-    PageCause::NODE_WARNINGS.iter().for_each(|&cause| board.set(cause, None));
+    Cause::node_watch_warnings().for_each(|cause| board.set(cause, None));
     let settings = Arc::new(settings.clone());
     tasks.spawn(watch_units(Arc::clone(&settings), board.clone()));
     let file = StoredFile::new(settings.paths.state().join(format!("agent-{persona}/writable-disks.json")));
@@ -76,7 +76,7 @@ async fn watch_units(settings: Arc<Settings>, board: WarningBoard) {
             others::sample_units(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
         if let Ok(sample) = sample {
             let checked = failures.check_for_warnings(clock::monotonic(), clock::unix_ms(), sample, &subjects);
-            board.set_check_result(PageCause::UnitFailed, Some(checked));
+            board.set_check_result(Cause::UnitFailed, Some(checked));
             write_board_if_outdated(&board);
         }
 
@@ -109,11 +109,9 @@ async fn watch_disks(settings: Arc<Settings>, board: WarningBoard, file: StoredF
 
         let unmeasured = measured.iter().flatten().filter(|disk| disk.space.is_none());
         board.set_unmeasured_disks(unmeasured.map(|disk| disk.path.clone()).collect());
-        board.set(PageCause::DiskReadOnly, measured.as_ref().map(|disks| writable.check_for_read_only(disks)));
-        board.set_check_result(
-            PageCause::DiskLow,
-            measured.map(|disks| low_disks.check_for_warnings(clock::now(), &disks)),
-        );
+        board.set(Cause::DiskReadOnly, measured.as_ref().map(|disks| writable.check_for_read_only(disks)));
+        board
+            .set_check_result(Cause::DiskLow, measured.map(|disks| low_disks.check_for_warnings(clock::now(), &disks)));
         write_board_if_outdated(&board);
 
         if saved.as_ref() != Some(&writable) {

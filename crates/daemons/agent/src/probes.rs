@@ -6,6 +6,7 @@
 //! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
 
 mod exec;
+mod moved;
 mod network;
 mod outcome;
 pub(super) mod paused;
@@ -18,6 +19,7 @@ pub(super) mod warnings;
 use super::first_success::FirstSuccessRecord;
 use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
+use moved::Listeners;
 use outcome::{ProbeFailure, ProbeOutcome};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -163,6 +165,8 @@ impl Prober {
         let mut last_failure = None;
         let mut counted_key = None;
         let mut passed_at = Timestamp::ZERO;
+        let mut first_passed_at = None;
+        let mut listeners_at_pass = Listeners::default();
 
         loop {
             let run = self.current_run(&units);
@@ -171,6 +175,7 @@ impl Prober {
             let key = run.map(ProbedRun::streak_key);
             if is_known && key != counted_key {
                 counted_key = key;
+                first_passed_at = None;
                 streak.reset_failures();
                 self.results.lock_latest().remove(&self.subject);
                 next_probe_at = Timestamp::ZERO;
@@ -209,8 +214,10 @@ impl Prober {
             let reloaded_at = units.context(&self.subject).reloaded_at;
             if outcome == ProbeOutcome::Passed {
                 passed_at = began;
+                listeners_at_pass = Listeners::recent(*first_passed_at.get_or_insert(began)).await;
             }
-            let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME);
+            let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME)
+                || (passed_at >= run.active_since && self.has_moved(&outcome, &listeners_at_pass).await);
             let outcome = if is_unproven { outcome.after_reload() } else { outcome };
 
             let outcome = self.correct_failure_by_process_state(outcome, &units, &mut starvation).await;
@@ -251,6 +258,15 @@ impl Prober {
                 return;
             }
         }
+    }
+
+    /// Whether the probe is refused because the service now listens elsewhere.
+    async fn has_moved(&self, outcome: &ProbeOutcome, at_last_pass: &Listeners) -> bool {
+        let (ProbeTarget::Http { address, .. } | ProbeTarget::Tcp { address, .. }) = &self.probe.target else {
+            return false;
+        };
+        matches!(outcome, ProbeOutcome::Failed(ProbeFailure::Dead, _))
+            && at_last_pass.has_moved(address.port(), &Listeners::read().await)
     }
 
     /// The unit's present run. `None` unless the unit is running, and so can be probed.

@@ -22,6 +22,7 @@ use tracing::{debug, error, info, warn};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_outcome_unknown};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::statement::{JournalHead, StateName};
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
@@ -35,6 +36,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::RefusedProcesses;
 use zeta_bft_net::http::DaemonHealth;
+use zeta_bft_outages::ClockReading;
 use zeta_bft_paging::pager::{NodeSurvey, Pager};
 use zeta_bft_status as inspect;
 use zeta_bft_status::overview::NodeOverview;
@@ -223,11 +225,12 @@ impl<B: Backend> Engine<B> {
         ended
     }
 
-    /// Passes each subject's health to the record of outages. This runs after every change, because an outage can be
-    /// over before the next update of the status.
-    fn record_health(&mut self) {
+    /// Passes each subject's health to the log of outages. This runs after every change, because an outage can be over
+    /// before the next update of the status.
+    fn record_health(&mut self) -> facts::WardenFacts {
         let facts = self.core.facts_with_forecasts(self.parts.forecasts.latest());
-        self.parts.outages.recorder.observe(self.stepped_ms, &facts);
+        self.parts.outages.log.observe(ClockReading { boot: self.stepped_at, unix_ms: self.stepped_ms }, &facts);
+        facts
     }
 
     /// Tells the core about a suspend, before it sees the time that has passed.
@@ -460,12 +463,12 @@ impl<B: Backend> Engine<B> {
         }
 
         self.parts.metrics.record_event(event);
-        self.parts.tracker.update_repair_results(event);
+        self.parts.outages.log.on_event(self.stepped_at, event);
         let step = self.finished_step_entry(event);
         self.timelines.record_event(clock::unix_ms(), event, step.as_ref().map(|step| step.action.as_str()));
         if let (WardenEvent::Repaired { outcome, .. }, Some(step)) = (event, &step) {
-            let recorder = &mut self.parts.outages.recorder;
-            recorder.add_repair(self.stepped_ms, &step.subject, &step.action, *outcome, Some(&step.episode));
+            let log = &mut self.parts.outages.log;
+            log.add_repair(self.stepped_ms, &step.subject, &step.action, *outcome, &step.episode, Some(step.seq));
         }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
             self.release_episodes_at.get_or_insert(self.stepped_at + EPISODE_DELAY);
@@ -526,7 +529,8 @@ impl<B: Backend> Engine<B> {
                 return Some(input);
             }
             EngineCall::Query(query) => {
-                self.parts.tracker.set_facts(self.core.facts_with_forecasts(self.parts.forecasts.latest()));
+                let facts = self.record_health();
+                self.parts.tracker.set_facts(facts, &self.parts.outages.log);
                 let now = clock::now();
                 query(&WardenSnapshot {
                     view: self.core.view(now),
@@ -543,9 +547,8 @@ impl<B: Backend> Engine<B> {
             }
             EngineCall::Paged { topic, headline } => {
                 self.parts.outages.on_page(&topic);
-                self.record_health();
                 if let Some(subject) = topic.subject.and_then(|name| SubjectName::new(&name).ok()) {
-                    self.timelines.add_page(&subject, clock::unix_ms(), &topic.cause, &headline);
+                    self.timelines.add_page(&subject, clock::unix_ms(), topic.cause.as_str(), &headline);
                 }
             }
             EngineCall::Watch { agent, watcher } => self.subscribers.watch(agent, watcher),
@@ -560,7 +563,7 @@ impl<B: Backend> Engine<B> {
         let EngineParts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
         tracker.set_unchecked_subjects(self.core.unchecked_subjects());
-        tracker.set_facts(facts.clone());
+        tracker.set_facts(facts.clone(), &self.parts.outages.log);
 
         let context = committee.view_context(now);
         let snapshot = self.core.view(now);
@@ -583,13 +586,14 @@ impl<B: Backend> Engine<B> {
             self.update_readiness();
         }
         let facts = self.parts.forecasts.reload_and_build_facts(&self.core, &self.parts.committee.roster);
+        self.parts.outages.log.observe(ClockReading { boot: self.stepped_at, unix_ms: self.stepped_ms }, &facts);
+        let downtimes = self.parts.outages.log.downtimes();
         let overview = self.build_overview(&facts);
         self.parts.metrics.set_overview(&overview);
-        self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
+        self.parts.outages.publish(&self.parts.tracker, &self.parts.metrics);
         set_status(|| overview.status_line(facts.journal_fault.is_some()));
 
-        let is_down =
-            overview.problems.iter().any(|problem| problem.kind == inspect::problems::ProblemKind::ExecutorDown);
+        let is_down = overview.problems.iter().any(|problem| problem.cause == Cause::ExecutorDown);
         let was_down = std::mem::replace(&mut self.is_executor_down, is_down);
         if was_down && !is_down {
             self.report_resume_from_suspend();
@@ -599,6 +603,7 @@ impl<B: Backend> Engine<B> {
         let tracker = &self.parts.tracker;
         self.parts.pager.set_survey(NodeSurvey {
             facts,
+            downtimes,
             overview,
             is_complete: tracker.has_surveyed(),
             disks: tracker.disks(),

@@ -14,9 +14,9 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::{
-    FleetAlert, FleetHold, FleetOptions, FleetReport, NodeAbsence, SlotGrant, last_restart_seq,
+    FleetAlert, FleetCause, FleetHold, FleetOptions, FleetReport, NodeAbsence, SlotGrant, last_restart_seq,
 };
-use zeta_bft_core::protocol::warden::{PageCause, RecoveredJournal, WardenAnswer, WardenInput};
+use zeta_bft_core::protocol::warden::{RecoveredJournal, WardenAnswer, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
@@ -137,8 +137,7 @@ impl FleetGateService for FleetSocket {
         let v1::FleetReport { grant, hold, blocker, alerts, cleared } = request.into_inner();
         let hold_serial = self.apply_hold(hold).await?;
 
-        let parse_fleet_cause =
-            |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
+        let parse_fleet_cause = FleetCause::from_word;
         let decode_alert = |alert: &v1::FleetAlert| {
             Some(FleetAlert {
                 cause: parse_fleet_cause(&alert.cause)?,

@@ -314,7 +314,7 @@ async fn stream_views(
         let Some(Ok(overview)) = query_unless_closed(&views, queried).await else { return };
 
         // Ages grow all the time, so they do not count as a change.
-        let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();
+        let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.cause).collect();
         let ageless = (inspect::without_ages(&overview.view), kinds, overview.results.newest_runbook_receipt);
         if last_sent.as_ref() != Some(&ageless) {
             last_sent = Some(ageless);

@@ -33,7 +33,6 @@ pub mod operator_socket;
 mod outages;
 mod page_socket;
 mod paging;
-mod results;
 mod runbooks;
 pub mod settings;
 pub mod subscribers;
@@ -76,9 +75,9 @@ use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixS
 use zeta_bft_net::http::{self, DaemonHealth, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_published::own_text::OwnTextReaders;
-use zeta_bft_status::receipts::Receipts;
-use zeta_bft_status::results::RepairResults;
+use zeta_bft_status::receipts::{self, Receipts};
 use zeta_bft_status::site::LocalSetup;
+use zeta_bft_status::step_names::StepNames;
 
 /// After writing this many bytes, the warden restarts to compact its journal. This keeps the file well below the
 /// largest size that the warden can open.
@@ -141,7 +140,6 @@ pub async fn run<B: Backend>(
 
     let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
     let tracker = mailbox.tracker.clone();
-    tracker.restore_repair_results(RepairResults::load(paths));
     let (pager, page_events) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
@@ -174,7 +172,6 @@ pub async fn run<B: Backend>(
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
     monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_state));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
-    monitors.spawn(results::keep_saved(paths.clone(), mailbox.clone()));
     monitors.spawn(runbooks::keep_status_published(Arc::clone(&settings), mailbox.clone()));
 
     let link = paging::PagerLink { mailbox, metrics: metrics.clone(), coordinator };
@@ -187,14 +184,17 @@ pub async fn run<B: Backend>(
     );
     let paging = tokio::spawn(paging);
 
-    let (outages, outage_writers) = outages::OutageKeeper::open(paths, read_boot_id()?);
+    let receipts = recent_receipts(&open.recovered);
+    let names = StepNames::new(policy);
+    let steps = receipts::ended_entries(&receipts, 0, u64::MAX, |_| true).map(|step| names.with_display_name(step));
+    let (outages, outage_writers) = outages::OutageKeeper::open(paths, read_boot_id()?, policy.timing, steps);
     let parts = EngineParts {
         committee,
         backend,
         pager,
         journal,
         bytes_until_compaction: RESTART_AFTER_BYTES,
-        receipts: recent_receipts(&open.recovered),
+        receipts,
         synced_head: open.recovered.head,
         metrics,
         health: health.clone(),

@@ -3,7 +3,6 @@
 mod labels;
 mod posts;
 
-pub use labels::PAGE_CAUSE_LABELS;
 pub(crate) use labels::REFUSAL_LABELS;
 
 use labels::label_or_other;
@@ -13,6 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::statement::ActionOutcome;
@@ -22,29 +22,14 @@ use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, new_registry, register, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
-use zeta_bft_published::outages::RepairResult;
+use zeta_bft_outages::OutageCounts;
 use zeta_bft_status::OverallStatus;
-use zeta_bft_status::health::{Health, assess};
+use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::Severity;
 
 /// The labels of `zeta_bft_repair_results_total`.
 const RESULT_LABELS: [&str; 2] = ["helped", "did_not_help"];
-
-/// One subject's downtime and judged repairs since the metrics were last updated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OutageCounts {
-    pub(crate) down_ms: u64,
-    pub(crate) helped: u64,
-    pub(crate) did_not_help: u64,
-}
-
-impl OutageCounts {
-    pub(crate) fn count_result(&mut self, result: RepairResult) {
-        self.helped += u64::from(result == RepairResult::Helped);
-        self.did_not_help += u64::from(result == RepairResult::DidNotHelp);
-    }
-}
 
 /// The warden's metrics. Clones share the values.
 #[derive(Clone, Debug)]
@@ -54,6 +39,7 @@ pub struct WardenMetrics {
     status: FixedFamily<Gauge, 1>,
     problems: FixedFamily<Gauge, 1>,
     vendors_live: Gauge,
+    unclean_boot: Gauge,
     threshold: Gauge,
     repairs: FixedFamily<Counter, 3>,
     results: FixedFamily<Counter, 2>,
@@ -93,6 +79,8 @@ impl WardenMetrics {
         let problems = FixedFamily::new(&mut registry, "zeta_bft_problems", help, ["severity"], severities);
         let help = "Distinct vendors that can vote now";
         let vendors_live = register(&mut registry, "zeta_bft_quorum_vendors_live", help, Gauge::default());
+        let help = "1 for an hour after a boot that followed no clean shutdown";
+        let unclean_boot = register(&mut registry, "zeta_bft_unclean_boot", help, Gauge::default());
         let help = "Distinct vendors that must agree";
         let threshold = register(&mut registry, "zeta_bft_quorum_threshold", help, Gauge::default());
 
@@ -135,7 +123,7 @@ impl WardenMetrics {
         let post_count = zeta_bft_published::staffing::count_posts(policy);
         let posts = PostsMetrics::new(&mut registry, post_count);
         let causes = Vec::from_iter(
-            PAGE_CAUSE_LABELS.iter().copied().filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
+            Cause::of_pages().map(Cause::as_str).filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
         );
         let help = "Pages raised, by cause";
         let pages = FixedFamily::with_label(&mut registry, "zeta_bft_pages", help, "cause", &causes);
@@ -152,6 +140,7 @@ impl WardenMetrics {
             status,
             problems,
             vendors_live,
+            unclean_boot,
             threshold,
             repairs,
             results,
@@ -217,8 +206,8 @@ impl WardenMetrics {
     }
 
     /// Counts a page by its cause. The subject is not a label; the log names it.
-    pub fn on_page(&self, cause: &str) {
-        self.pages.increment([label_or_other(PAGE_CAUSE_LABELS, cause)]);
+    pub fn on_page(&self, cause: Cause) {
+        self.pages.increment([cause.as_str()]);
     }
 
     pub(crate) fn set_pages_undelivered(&self, count: u32) {
@@ -226,6 +215,7 @@ impl WardenMetrics {
     }
 
     pub(crate) fn set_overview(&self, overview: &NodeOverview) {
+        self.unclean_boot.set(overview.problems.iter().any(|problem| problem.cause == Cause::UncleanBoot).into());
         self.set_view_gauges(&overview.view);
         for &severity in Severity::ALL {
             let count = overview.problems.iter().filter(|problem| problem.severity == severity).count();
@@ -253,7 +243,7 @@ impl WardenMetrics {
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
             }
 
-            let current_health = assess(view, subject).health;
+            let current_health = subject.assessment().health;
             for &health in Health::ALL {
                 self.health.set([name, health.as_str()], (health == current_health).into());
             }

@@ -1,12 +1,10 @@
-//! Keeps the [record of outages](zeta_bft_published::outages). The engine updates it in memory, and two tasks write it,
+//! Keeps the [log of outages](zeta_bft_outages). The engine updates it in memory, and two tasks write it,
 //! so a slow or full disk delays neither the engine nor the published copy.
 
 mod boots;
-mod recorder;
-mod retention;
+mod import;
 
 use crate::metrics::WardenMetrics;
-use recorder::{OutageRecorder, WriteDestination};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +12,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 use zeta_bft_alerter::Topic;
+use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::BootId;
+use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::outages::{OutageRecord, RepairResult, published_file, stored_file};
-use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_outages::{ClockReading, OutageLog, WriteDestination};
+use zeta_bft_outages::{OutageRecord, RepairResult};
+use zeta_bft_published::outages::{published_file, stored_file};
 use zeta_bft_status::problems;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 use zeta_bft_status::tracker::ProblemTracker;
@@ -31,7 +32,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Holds the record of outages in memory, and hands copies of it to the tasks that write it.
 pub(super) struct OutageKeeper {
-    pub(super) recorder: OutageRecorder,
+    pub(super) log: OutageLog,
     to_publish: watch::Sender<Arc<OutageRecord>>,
     to_store: watch::Sender<Arc<OutageRecord>>,
     marker: Option<boots::RunningMarker>,
@@ -48,17 +49,26 @@ impl OutageWriters {
 }
 
 impl OutageKeeper {
-    pub(super) fn new(earlier_record: OutageRecord) -> Self {
-        let recorder = OutageRecorder::resume(earlier_record);
-        Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
+    pub(super) fn new(earlier_record: OutageRecord, timing: Timing) -> Self {
+        let log = OutageLog::resume(earlier_record, timing, clock::now());
+        Self { log, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
     }
 
-    /// Continues the node's record, and starts its writers.
-    pub(super) fn open(paths: &Paths, boot: BootId) -> (Self, OutageWriters) {
+    /// Continues the node's record, and starts its writers. `steps` are the journal's, oldest first.
+    pub(super) fn open(
+        paths: &Paths,
+        boot: BootId,
+        timing: Timing,
+        steps: impl Iterator<Item = HistoryEntry>,
+    ) -> (Self, OutageWriters) {
         let mut record = load_record(paths);
-        let now_ms = clock::unix_ms();
-        let marker = boots::enter_boot(paths, &mut record, boot, recorder::boot_time_ms(now_ms, clock::now()), now_ms);
-        let mut outages = Self { marker: Some(marker), ..Self::new(record) };
+        let now = ClockReading { boot: clock::now(), unix_ms: clock::unix_ms() };
+        let marker = boots::enter_boot(paths, &mut record, boot, now.booted_ms(), now.unix_ms);
+        if !std::mem::replace(&mut record.has_imported, true) {
+            import::import_pages(&mut record, paths, boot, now);
+            zeta_bft_status::results::import_results(&mut record, paths, steps);
+        }
+        let mut outages = Self { marker: Some(marker), ..Self::new(record, timing) };
 
         let mut writers = JoinSet::new();
         let published = published_file(paths);
@@ -77,7 +87,7 @@ impl OutageKeeper {
     /// subject works.
     pub(super) fn on_page(&mut self, topic: &Topic) {
         if let Some(name) = topic.outage_subject() {
-            self.recorder.add_page(name);
+            self.log.add_page(name);
         }
     }
 
@@ -89,38 +99,33 @@ impl OutageKeeper {
         let subject = record.receipt.subject.as_str();
 
         match record.event {
-            RunbookEventKind::Step => self.recorder.add_repair(now_ms, subject, &action, outcome, None),
-            RunbookEventKind::Kept if outcome == ActionOutcome::Ok => {
-                self.recorder.judge_runbook(subject, &action, RepairResult::Helped)
+            RunbookEventKind::Step => {
+                self.log.add_repair(now_ms, subject, &action, outcome, &record.receipt.episode.to_string(), None)
             }
-            RunbookEventKind::Undo => self.recorder.judge_runbook(subject, &action, RepairResult::DidNotHelp),
+            RunbookEventKind::Kept if outcome == ActionOutcome::Ok => {
+                self.log.judge_runbook(subject, &action, RepairResult::Helped)
+            }
+            RunbookEventKind::Undo => self.log.judge_runbook(subject, &action, RepairResult::DidNotHelp),
             _ => {}
         }
     }
 
-    /// Copies from `overview` which repairs helped and which outages a page covers. Then updates the problem list, the
-    /// metrics and the files.
-    pub(super) fn on_overview(&mut self, overview: &NodeOverview, tracker: &ProblemTracker, metrics: &WardenMetrics) {
-        self.recorder.judge_steps(|episode| overview.results.episode_result(episode));
-        for problem in &overview.problems {
-            if let Some(name) = problem.subject.as_deref()
-                && let Some(earlier_outages) = problem.earlier_spells
-                && tracker.has_open_page(name)
-            {
-                self.recorder.mark_page_shared(name, earlier_outages.since_ms);
-            }
+    /// Notes which outages a page covers. Then updates the problem list, the metrics and the files.
+    pub(super) fn publish(&mut self, tracker: &ProblemTracker, metrics: &WardenMetrics) {
+        for (name, since_ms) in tracker.open_outages() {
+            self.log.mark_page_shared(&name, since_ms);
         }
 
-        tracker.set_unclean_boot(problems::boots::unclean_boot_problem(self.recorder.record(), clock::now()));
-        self.recorder.take_counts(|name, counts| metrics.add_outage_counts(name, counts));
+        tracker.set_unclean_boot(problems::boots::unclean_boot_problem(self.log.record(), clock::now()));
+        self.log.take_counts(|name, counts| metrics.add_outage_counts(name, counts));
         self.write_if_due();
     }
 
     /// If a write is due, hands a copy of the record to the task that publishes it, and if needed to the one that
     /// stores it.
     fn write_if_due(&mut self) {
-        let Some(write) = self.recorder.take_due_write() else { return };
-        let record = Arc::new(self.recorder.record().clone());
+        let Some(write) = self.log.take_due_write() else { return };
+        let record = Arc::new(self.log.record().clone());
 
         if write == WriteDestination::PublishAndStore {
             self.to_store.send_replace(Arc::clone(&record));
@@ -130,7 +135,7 @@ impl OutageKeeper {
 
     /// Records that the warden stops.
     pub(super) fn close(&mut self) {
-        self.recorder.mark_all_unseen();
+        self.log.mark_all_unseen();
         self.write_if_due();
         self.marker = None;
     }
@@ -139,7 +144,7 @@ impl OutageKeeper {
 /// Loads the previous warden's record from the newer of its two files. After a crash, that is the published copy. An
 /// unreadable stored file is renamed.
 fn load_record(paths: &Paths) -> OutageRecord {
-    let stored = match OutageRecord::read_stored(paths) {
+    let stored = match zeta_bft_published::outages::read_stored(paths) {
         Ok(stored) => stored,
         Err(error) if error.kind() == ErrorKind::NotFound => return OutageRecord::default(),
         Err(error) => {
@@ -151,7 +156,7 @@ fn load_record(paths: &Paths) -> OutageRecord {
         }
     };
 
-    match OutageRecord::read_published(paths) {
+    match zeta_bft_published::outages::read_published(paths) {
         Some(published) if published.alive_ms > stored.alive_ms => published,
         _ => stored,
     }
@@ -227,12 +232,13 @@ mod tests {
         let (_directory, paths) = node();
         std::fs::remove_dir_all(paths.state()).unwrap();
 
-        let (outages, writers) = OutageKeeper::open(&paths, BootId([1; 16]));
+        let (outages, writers) = OutageKeeper::open(&paths, BootId([1; 16]), Timing::default(), std::iter::empty());
         drop(outages);
         writers.0.join_all().await;
 
         let mut expected = OutageRecord::default();
+        expected.has_imported = true;
         expected.boot_id = Some(BootId([1; 16]).to_string());
-        assert_eq!(OutageRecord::read_published(&paths), Some(expected));
+        assert_eq!(zeta_bft_published::outages::read_published(&paths), Some(expected));
     }
 }

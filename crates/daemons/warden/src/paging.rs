@@ -6,7 +6,7 @@ use crate::settings::WardenSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use zeta_bft_alerter::ProblemStarts;
+use zeta_bft_alerter::PageState;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_diagnosis::coordinator::CoordinatorInput;
@@ -32,12 +32,12 @@ impl WardenLink for PagerLink {
     }
 
     fn paged(&self, topic: &Topic, headline: &str) {
-        self.metrics.on_page(&topic.cause);
+        self.metrics.on_page(topic.cause);
         self.mailbox.note_page(topic.clone(), headline.to_owned());
     }
 
-    fn set_starts(&self, starts: ProblemStarts) {
-        self.mailbox.tracker.set_problem_starts(starts);
+    fn set_page_state(&self, state: PageState) {
+        self.mailbox.tracker.set_page_state(state);
     }
 
     fn set_acks(&self, acks: Vec<Problem>) {

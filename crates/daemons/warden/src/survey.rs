@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_published::staffing;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, disk, executor, journal, survey};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, disk, executor, journal, survey};
 use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,15 +55,10 @@ pub(super) async fn run(
         let surveyed = surveyed.await;
         let problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
-            vec![Problem::new(
-                ProblemKind::Other,
-                Severity::Error,
-                text,
-                "Read the warden's log, and report this as a bug.",
-            )]
+            vec![Problem::new(Cause::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
         });
 
-        let invalid = problems.iter().find(|problem| problem.kind == ProblemKind::Configuration);
+        let invalid = problems.iter().find(|problem| problem.cause == Cause::Configuration);
         if !was_invalid && let Some(problem) = invalid {
             tracing::warn!("{}", problem.text);
         }

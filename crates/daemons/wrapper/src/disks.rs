@@ -1,12 +1,12 @@
 //! Follows the free space of the file systems that a persona writes to.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::disks::{DiskSpace, FileSystemId};
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_rollback::home::own_home;
 use zeta_bft_status::problems::disk::FullDisk;
@@ -18,7 +18,7 @@ pub(crate) const SAMPLE_WINDOW: Duration = Duration::from_mins(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskSample {
     pub at: Timestamp,
-    pub device: u64,
+    pub device: FileSystemId,
     pub total: u64,
     pub free: u64,
 }
@@ -26,10 +26,8 @@ pub(crate) struct DiskSample {
 impl DiskSample {
     /// Samples the file system that holds `path`.
     pub fn read(path: &Path) -> Option<Self> {
-        let device = path.metadata().ok()?.dev();
-        let stats = rustix::fs::statvfs(path).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        Some(Self { at: clock::now(), device, total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
+        let bytes = DiskSpace::measure(path).ok()?.bytes;
+        Some(Self { at: clock::now(), device: FileSystemId::of(path).ok()?, total: bytes.size(), free: bytes.free })
     }
 
     /// How many bytes are `percent` of the file system's size.
@@ -90,7 +88,7 @@ impl DiskMonitor {
 
     /// The latest of the device's samples with the most free space. Growth is measured from this sample, so that space
     /// freed earlier in the window does not hide it.
-    pub(crate) fn emptiest_sample(&self, device: u64) -> Option<DiskSample> {
+    pub(crate) fn emptiest_sample(&self, device: FileSystemId) -> Option<DiskSample> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         samples.iter().filter(|sample| sample.device == device).max_by_key(|sample| sample.free).copied()
     }

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_harness::node_brief;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::problems::{ProblemKind, Severity};
+use zeta_bft_status::problems::Severity;
 
 /// systemd's `RUN_SYSTEMD_EMPTY`.
 const EMPTY_STAND_IN: &str = "/run/systemd/empty";
@@ -31,12 +32,12 @@ pub(crate) fn is_missing(directory: &str) -> bool {
 /// if the warden cannot tell yet.
 pub(crate) async fn ask_for_full_mounts(paths: &Paths, directory: &str) -> Option<BTreeSet<String>> {
     let problems = node_brief::fetch_overview(paths, POLL_INTERVAL).await?.problems;
-    if problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.subject.is_none()) {
+    if problems.iter().any(|problem| problem.cause == Cause::Starting && problem.subject.is_none()) {
         return None;
     }
 
     let full =
-        problems.into_iter().filter(|problem| problem.kind == ProblemKind::Disk && problem.severity == Severity::Error);
+        problems.into_iter().filter(|problem| problem.cause == Cause::Disk && problem.severity == Severity::Error);
     Some(full.filter_map(|problem| problem.key).filter(|mount| Path::new(directory).starts_with(mount)).collect())
 }
 

@@ -5,12 +5,12 @@ use crate::board::{AtCostLimit, FailingTicksRow, PostRow, UnsavedMemoryRow};
 use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
 use crate::status::{self, StaffingSummary};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_status::problems::disk::FullDisk;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, posts, ticks, wrappers};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, posts, ticks, wrappers};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
@@ -23,11 +23,15 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
         return Vec::new();
     }
 
-    let problem =
-        |severity, text: &str| Problem::new(ProblemKind::Post, severity, untrusted::safe_line(text), SEE_POSTS);
+    let problem = |severity, text: &str| Problem::new(Cause::Post, severity, untrusted::safe_line(text), SEE_POSTS);
     let Some(board) = status::read_board(&node.paths, count) else {
-        let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
-        return vec![problem.with_page_cause(PageCause::PostsUnstaffed).with_normal_at_start(true)];
+        let problem = Problem::new(
+            Cause::PostsUnstaffed,
+            Severity::Error,
+            "no guard post is running, so no persona ticks",
+            SEE_POSTS,
+        );
+        return vec![problem.with_normal_at_start(true)];
     };
 
     let summary = status::read_summary(&node.paths, count);
@@ -36,10 +40,7 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
         && let Some(disk) = FullDisk::detect(&layout::state_dir(&node.paths))
     {
         let text = format!("no tick can start, because {disk}");
-        return vec![
-            Problem::new(ProblemKind::Post, Severity::Error, text, disk.next_step())
-                .with_page_cause(PageCause::PostsUnstaffed),
-        ];
+        return vec![Problem::new(Cause::PostsUnstaffed, Severity::Error, text, disk.next_step())];
     }
 
     // Like a hold, a cost limit is the operator's order, so its daily warning is the only page.
@@ -91,7 +92,7 @@ fn unsaved_memory_problem(row: &UnsavedMemoryRow) -> Option<Problem> {
          `zeta-bft posts memory {name}` lists."
     );
     let problem =
-        Problem::new(ProblemKind::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
+        Problem::new(Cause::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
     let error = row.notes.first().map(|note| untrusted::safe_line(note));
     Some(Problem { error, ..problem.with_subject(name.as_str()).with_start(parse_unix_ms(&row.since)) })
 }
@@ -103,7 +104,7 @@ fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {
 
     let next_step = format!("To allow it, {}.", refused.fix_advice());
     let text = untrusted::safe_line(&refused.to_string());
-    Some(Problem::new(ProblemKind::Post, Severity::Warning, text, next_step).with_subject(name.as_str()))
+    Some(Problem::new(Cause::Post, Severity::Warning, text, next_step).with_subject(name.as_str()))
 }
 
 fn describe_post_problem(row: &PostRow) -> String {

@@ -6,6 +6,7 @@ use crate::Settings;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config_path};
 use zeta_bft_host::{clock, files};
@@ -14,7 +15,7 @@ use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::renewal::{self, CredentialHolder};
 use zeta_bft_k3s::{ApiCredential, NodeRole};
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode};
 
 const CERTIFY_STEP: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
 const CERTIFY_INSPECTOR_STEP: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \
@@ -168,7 +169,7 @@ impl CertificateGroup {
         };
 
         let text = format!("{} {} {state} at {}", self.name, file.display(), rfc3339_s(validity.end));
-        let problem = Problem::new(ProblemKind::Credential, severity, text, &self.next_step);
+        let problem = Problem::new(Cause::Credential, severity, text, &self.next_step);
         Some(Problem { key: Some(self.name.to_owned()), ..problem })
     }
 }

@@ -1,8 +1,9 @@
 //! Reports the daemons that have not restarted since zeta-bft was upgraded.
 
 use crate::loaded::{Daemon, LoadedConfigStamp};
+use zeta_bft_causes::Cause;
 use zeta_bft_settings::platform::current_platform;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode};
 use zeta_bft_status::rollout;
 
 /// One notice that lists the `running` daemons that are still on the previous version, if there are any.
@@ -20,5 +21,5 @@ pub(crate) fn problems(node: &SurveyedNode, running: &[(Daemon, LoadedConfigStam
         "Run `zeta-bft apply`. It waits for running ticks.".to_owned()
     };
     // Only a notice, because a rolling upgrade waits for a healthy node before it restarts the next daemon.
-    vec![Problem::new(ProblemKind::OldVersion, Severity::Notice, text, next_step)]
+    vec![Problem::new(Cause::OldVersion, Severity::Notice, text, next_step)]
 }

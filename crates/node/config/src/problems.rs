@@ -4,6 +4,7 @@ use crate::fallback::{self, InvalidConfigReason, SubstituteConfig};
 use crate::program::ProgramBuild;
 use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::config_watch::ConfigStamp;
@@ -11,7 +12,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, collectors};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, collectors};
 
 const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
@@ -80,7 +81,7 @@ fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
 pub fn invalid_config_problem(paths: &Paths) -> Option<Problem> {
     let fault = fallback::find_fault(paths)?;
     let severity = if fault.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
-    let problem = Problem::new(ProblemKind::Configuration, severity, fault.to_string(), fault.next_step());
+    let problem = Problem::new(Cause::Configuration, severity, fault.to_string(), fault.next_step());
     let awaits_apply = matches!(fault.reason, InvalidConfigReason::RosterMismatch { .. });
     let key = awaits_apply.then(|| AWAITS_APPLY.to_owned());
     Some(Problem { key, ..problem })

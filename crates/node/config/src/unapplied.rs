@@ -7,12 +7,13 @@ use crate::loaded::{ConfigSnapshot, Daemon, LoadedConfigStamp};
 use crate::{check_sources, fallback, roster};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::{Paths, last_valid_config_path};
 use zeta_bft_host::users::Users;
 use zeta_bft_host::{config_watch, files};
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode};
 
 /// After a configuration edit, how long the operator has to run `zeta-bft apply` before the edit is reported as not
 /// applied.
@@ -38,7 +39,7 @@ pub(crate) fn unapplied_edit_problem(node: &SurveyedNode, running: &[(Daemon, Lo
     } else {
         return None;
     };
-    Some(Problem::new(ProblemKind::Unapplied, severity, text, "Run `zeta-bft apply`."))
+    Some(Problem::new(Cause::Unapplied, severity, text, "Run `zeta-bft apply`."))
 }
 
 /// Dates `problem` from the last edit, and returns it if that is at least [`GRACE`] ago. `now` is Unix time.

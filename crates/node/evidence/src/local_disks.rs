@@ -2,27 +2,21 @@
 
 use crate::limit;
 use crate::sources::disks::{self, Mount, OWN_MOUNTS_PREFIX};
-use crate::sources::files;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_status::problems::disk::space::DiskSpace;
+use zeta_bft_host::disks::{self as host, DiskSpace, FileSystemId};
 
-/// The types of file system that are never touched, because they hang if their server or daemon is gone. Any
-/// `fuse.NAME` is treated the same way.
-const REMOTE_TYPES: [&str; 15] = [
-    "9p", "afs", "beegfs", "ceph", "cifs", "fuse", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "vboxsf",
-    "virtiofs",
-];
 /// A local mount that hangs blocks one thread. With this many blocked, enough of an agent's `TasksMax=` is still free.
 const MAX_STUCK_THREADS: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalDisk {
-    /// `MAJOR:MINOR`.
-    pub device: String,
+    pub device: FileSystemId,
     /// Its shortest mount point.
     pub path: String,
     pub other_paths: Vec<String>,
+    /// Those from which `du` reaches all of it.
+    pub mount_points: Vec<PathBuf>,
     /// The same for file systems that share their free space, as the datasets of a ZFS pool do.
     pub pool: String,
     /// `None` if it is out of reach, or does not answer.
@@ -40,10 +34,11 @@ pub async fn measure_local_disks(
     was_writable: impl Fn(&LocalDisk) -> bool,
     reported: &BTreeMap<PathBuf, DiskSpace>,
 ) -> Result<Vec<LocalDisk>, String> {
-    let sandbox_table = files::read_trimmed("/proc/self/mountinfo")?;
-    let init_table = files::read_trimmed("/proc/1/mountinfo");
-    let node_mounts = disks::parse_mounts(init_table.as_ref().unwrap_or(&sandbox_table));
-    let sandbox_mounts = disks::parse_mounts(&sandbox_table);
+    let sandbox_table = host::Mount::read_table("self").map_err(|error| format!("the mount table: {error}"))?;
+    let init_table = host::Mount::read_table("1");
+    let node_table = init_table.as_ref().unwrap_or(&sandbox_table);
+    let node_mounts = disks::merge_mounts(node_table);
+    let sandbox_mounts = disks::merge_mounts(&sandbox_table);
 
     let mut wanted = local_file_systems(&node_mounts, init_table.is_err(), was_writable);
     wanted.retain(|_, disk| is_wanted(&disk.path));
@@ -51,11 +46,11 @@ pub async fn measure_local_disks(
     let mut found = Vec::new();
     for (device, disk) in wanted {
         let paths = reachable_paths(&sandbox_mounts, device);
-        let measure = move || {
-            Ok(paths.iter().find_map(|path| Some((DiskSpace::measure(path).ok()?, is_file_system_shut_down(path)))))
-        };
+        let measure =
+            move || Ok(paths.iter().find_map(|path| Some((DiskSpace::measure(path).ok()?, host::is_shut_down(path)))));
         let can_try = limit::stuck_thread_count() < MAX_STUCK_THREADS;
-        let measured = if can_try { limit::read_on_thread(device, measure).await.ok().flatten() } else { None };
+        let measured =
+            if can_try { limit::read_on_thread(&device.to_string(), measure).await.ok().flatten() } else { None };
         let (measured_space, is_shut_down) = measured.unzip();
 
         let reported_space = || {
@@ -64,19 +59,14 @@ pub async fn measure_local_disks(
             Some(*space)
         };
         let is_read_only = disk.is_read_only || is_shut_down == Some(true);
-        found.push(LocalDisk { space: measured_space.or_else(reported_space), is_read_only, ..disk });
+        let mount_points = host::distinct_mount_points(node_table, device);
+        found.push(LocalDisk { mount_points, space: measured_space.or_else(reported_space), is_read_only, ..disk });
     }
     Ok(found)
 }
 
-/// Whether the file system at `path` has been shut down after an error. In Linux 6.12, `errors=remount-ro` shuts an
-/// ext4 down while its mount options still say `rw`. It then refuses even to read an attribute.
-fn is_file_system_shut_down(path: &Path) -> bool {
-    rustix::fs::getxattr(path, "security.zeta-bft", &mut [0_u8; 0][..]) == Err(rustix::io::Errno::IO)
-}
-
 fn is_remote(mount: &Mount) -> bool {
-    REMOTE_TYPES.contains(&mount.fs_type.as_str()) || mount.fs_type.starts_with("fuse.")
+    host::is_remote_type(&mount.fs_type)
 }
 
 /// The local file systems that are writable or once were, by device. `is_sandbox_view` says that `mounts` are those of
@@ -85,7 +75,7 @@ fn local_file_systems(
     mounts: &[Mount],
     is_sandbox_view: bool,
     was_writable: impl Fn(&LocalDisk) -> bool,
-) -> BTreeMap<&str, LocalDisk> {
+) -> BTreeMap<FileSystemId, LocalDisk> {
     // An overlay shows the space of another file system, which is listed itself unless the overlay is the root.
     let is_overlay_of_other = |mount: &Mount| mount.fs_type == "overlay" && mount.path != "/";
     let is_local =
@@ -96,35 +86,34 @@ fn local_file_systems(
         let Mount { device, path, .. } = mount;
         let pool = match mount.source.split('/').next() {
             Some(zfs_pool) if mount.fs_type == "zfs" => zfs_pool.to_owned(),
-            _ => device.clone(),
+            _ => device.to_string(),
         };
-        let new =
-            LocalDisk { device: device.clone(), path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
+        let new = LocalDisk { device: *device, path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
 
-        let disk = disks.entry(device.as_str()).or_insert(new);
+        let disk = disks.entry(*device).or_insert(new);
         disk.other_paths.extend(mount.paths().filter(|path| **path != disk.path).cloned());
         // The disk counts as read-only only if each of its mounts is.
         disk.is_read_only &= if is_sandbox_view { !mount.is_writable } else { mount.is_read_only };
     }
 
-    let is_writable = |device: &str| mounts.iter().any(|mount| mount.device == device && mount.is_writable);
-    disks.retain(|device, disk| is_writable(device) || was_writable(disk));
+    let is_writable = |device: FileSystemId| mounts.iter().any(|mount| mount.device == device && mount.is_writable);
+    disks.retain(|device, disk| is_writable(*device) || was_writable(disk));
     disks
 }
 
 /// The mount points of `device` whose lookup crosses no remote mount. A mount point that the sandbox covers with
 /// another device is not among them.
-fn reachable_paths(mounts: &[Mount], device: &str) -> Vec<PathBuf> {
+fn reachable_paths(mounts: &[Mount], device: FileSystemId) -> Vec<PathBuf> {
     let remote = || mounts.iter().filter(|mount| is_remote(mount) && mount.path != "/").flat_map(Mount::paths);
     let paths = mounts.iter().filter(|mount| mount.device == device).flat_map(Mount::paths).map(PathBuf::from);
     paths.filter(|path| remote().all(|above| !path.starts_with(above))).collect()
 }
 
 /// The device of the deepest mount that contains `directory`.
-fn containing_device<'a>(mounts: &'a [Mount], directory: &Path) -> Option<&'a str> {
+fn containing_device(mounts: &[Mount], directory: &Path) -> Option<FileSystemId> {
     let all = mounts.iter().flat_map(|mount| mount.paths().map(move |path| (path, mount)));
     let (_, holder) = all.filter(|(path, _)| directory.starts_with(path)).max_by_key(|(path, _)| path.len())?;
-    Some(&holder.device)
+    Some(holder.device)
 }
 
 #[cfg(test)]
@@ -146,12 +135,12 @@ mod tests {
 
     #[test]
     fn each_local_file_system_that_can_fill_is_listed_once() {
-        let mounts = disks::parse_mounts(NODE);
+        let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(NODE));
         let found = local_file_systems(&mounts, false, |_| false);
 
         let names: Vec<_> = found.values().map(|disk| (disk.path.as_str(), disk.pool.as_str())).collect();
         assert_eq!(names, [("/tank/db", "tank"), ("/", "8:1"), ("/home", "8:2"), ("/home/nas/cache", "8:5")]);
-        assert_eq!(found["8:1"].other_paths, ["/bound"]);
+        assert_eq!(found[&FileSystemId::new(8, 1)].other_paths, ["/bound"]);
     }
 
     #[test]
@@ -166,23 +155,32 @@ mod tests {
             ("the sandbox's view", "ro - ext4 /dev/a rw", true, false),
             ("remounted, in the sandbox's view", "ro - ext4 /dev/a ro", true, true),
         ] {
-            let mounts = disks::parse_mounts(&format!("1 0 8:1 / /srv {mount}"));
-            assert_eq!(local_file_systems(&mounts, is_of_sandbox, |_| true)["8:1"].is_read_only, expected, "{case}");
+            let mounts =
+                disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(&format!("1 0 8:1 / /srv {mount}")));
+            assert_eq!(
+                local_file_systems(&mounts, is_of_sandbox, |_| true)[&FileSystemId::new(8, 1)].is_read_only,
+                expected,
+                "{case}"
+            );
         }
     }
 
     #[test]
     fn a_covered_mount_and_one_below_a_network_mount_are_out_of_reach() {
-        let sandbox =
-            disks::parse_mounts(&format!("{NODE}11 2 0:11 /systemd/inaccessible/dir /home ro - tmpfs tmpfs rw"));
-        assert_eq!(["8:1", "8:2", "8:5"].map(|device| reachable_paths(&sandbox, device).len()), [2, 0, 0]);
+        let sandbox = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(&format!(
+            "{NODE}11 2 0:11 /systemd/inaccessible/dir /home ro - tmpfs tmpfs rw"
+        )));
+        assert_eq!([1, 2, 5].map(|minor| reachable_paths(&sandbox, FileSystemId::new(8, minor)).len()), [2, 0, 0]);
     }
 
     #[test]
     fn a_reported_directory_belongs_to_the_deepest_mount() {
-        let mounts = disks::parse_mounts(NODE);
+        let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(NODE));
         let devices =
             ["/home/otto", "/home/nas/lior", "/homes"].map(|path| containing_device(&mounts, Path::new(path)));
-        assert_eq!(devices, [Some("8:2"), Some("0:4"), Some("8:1")]);
+        assert_eq!(
+            devices,
+            [Some(FileSystemId::new(8, 2)), Some(FileSystemId::new(0, 4)), Some(FileSystemId::new(8, 1))]
+        );
     }
 }

@@ -2,20 +2,20 @@
 //!
 //! This needs the system journal and other users' processes, so only root gets all of it. A page asks the [`service`].
 
+mod disk;
 mod port;
 pub mod service;
 mod usual;
 pub mod workloads;
 
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{OutputLimits, journalctl, systemctl};
 use zeta_bft_k3s::settings::discovery::secrets::read_secrets;
-use zeta_bft_status::response::details::QuotedLineKind;
+use zeta_bft_status::response::details::{QuotedLineKind, UnwritableDisk};
 use zeta_bft_untrusted::mask::KnownSecrets;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
@@ -64,6 +64,7 @@ pub(crate) struct CrashDetails {
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub(crate) port_holder: Option<String>,
     pub(crate) probe_line: Option<String>,
+    pub(crate) disk: Option<UnwritableDisk>,
     /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
     #[serde(skip)]
     pub(crate) last_lines: Vec<String>,
@@ -95,28 +96,32 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     let invocation = run.invocation.clone().or(failed_invocation)?;
     let mut log = read_run_log(unit, &invocation).await;
     if policy.kind == SubjectKind::Unit && !log.text.is_empty() {
-        log.usual_lines = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
+        log.usual_lines = usual::read_usual_lines(unit, &invocation, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
     }
     let k3s_data = settings.k3s.get(&name).map(|k3s| k3s.data().to_owned());
-    let secrets = read_unit_secrets(unit.to_owned(), k3s_data).await?;
+    let unit_name = unit.to_owned();
+    let secrets = read_on_thread(move || read_secrets("/".as_ref(), &unit_name, k3s_data.as_deref())).await?;
     log.mask(&secrets);
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
-    let (error_line, quoted) = if run.is_running {
-        (
-            quote::error_excerpt(
-                &usual::remove_usual_lines(&log.text, &log.usual_lines),
-                AlwaysQuote::Nothing,
-                MAX_LINE,
-            ),
-            None,
-        )
+    let (mut error_line, quoted) = if run.is_running {
+        (new_errors(&log.text, &log.usual_lines), None)
     } else {
         pick_error_line(&log, &policy.kind).unzip()
     };
+    // A service that still runs may have logged much since its outage began.
+    if run.is_running
+        && error_line.is_none()
+        && let Some(since_ms) = run.since_ms
+    {
+        let early_lines = usual::read_lines_at_start_of_outage(unit, &invocation, since_ms).await;
+        error_line = new_errors(&secrets.mask_lines(&early_lines), &log.usual_lines);
+    }
 
+    let running_unit = run.is_running.then(|| unit.to_owned());
     Some(CrashDetails {
+        disk: read_on_thread(move || disk::find_unwritable_disk(&running_unit?)).await.flatten(),
         error_line,
         quoted: quoted.unwrap_or_default(),
         port_holder: port::find_holder(unit, &log.text, &probe).await,
@@ -126,11 +131,15 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     })
 }
 
+/// The errors in a running service's `log` that are not among its `usual` lines.
+fn new_errors(log: &str, usual: &str) -> Option<String> {
+    quote::error_excerpt(&usual::remove_usual_lines(log, usual), AlwaysQuote::Nothing, MAX_LINE)
+}
+
 /// Reads on a detached thread, so that a disk that hangs cannot keep the process from ending.
-async fn read_unit_secrets(unit: String, k3s_data: Option<PathBuf>) -> Option<KnownSecrets> {
+async fn read_on_thread<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    let read = move || drop(sender.send(read_secrets("/".as_ref(), &unit, k3s_data.as_deref())));
-    std::thread::Builder::new().spawn(read).ok()?;
+    std::thread::Builder::new().spawn(move || drop(sender.send(read()))).ok()?;
     receiver.await.ok()
 }
 

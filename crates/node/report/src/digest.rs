@@ -6,16 +6,15 @@ mod text;
 
 use crate::client;
 use jiff::tz::TimeZone;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_config::Settings;
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeState};
+use zeta_bft_outages::Boot;
+use zeta_bft_outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeState};
 use zeta_bft_published::persona_days::{self, BriefAnswer, PersonaDays, TickCounts};
-use zeta_bft_status::attention::Attention;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 #[derive(Debug)]
 pub struct DailyDigest {
@@ -47,8 +46,8 @@ struct SubjectDay {
     name: String,
     outages: u64,
     down_ms: u64,
-    /// The cause of the longest outage that has one.
-    cause: Option<Reason>,
+    /// How many outages had each cause. `None` stands for those without a confirmed one.
+    causes: BTreeMap<Option<&'static str>, u64>,
     repairs: u64,
     repair_summary: Vec<String>,
 }
@@ -86,7 +85,7 @@ impl DailyDigest {
             zone: TimeZone::system(),
             from_ms,
             open_problems: problems.map(|problems| problems.into_iter().filter(is_open_problem).collect()),
-            history: OutageRecord::read(&settings.paths)
+            history: zeta_bft_published::outages::read(&settings.paths)
                 .ok()
                 .map(|record| DayHistory::from_record(&record, from_ms, now_ms)),
             personas,
@@ -98,7 +97,7 @@ impl DailyDigest {
 /// off or starting, or reboots, which have lines of their own.
 fn is_open_problem(problem: &Problem) -> bool {
     let is_news = problem.severity == Severity::Notice && problem.attention() == Attention::NotNeeded;
-    !(is_news || problem.is_persona_off() || matches!(problem.kind, ProblemKind::Starting | ProblemKind::UncleanBoot))
+    !(is_news || problem.is_persona_off() || matches!(problem.cause, Cause::Starting | Cause::UncleanBoot))
 }
 
 impl DayHistory {
@@ -134,7 +133,10 @@ impl SubjectDay {
     /// Adds up the subject's outages, downtime and repairs between `from_ms` and `until_ms`.
     fn summarise(name: &str, subject: &SubjectHistory, from_ms: u64, until_ms: u64) -> Self {
         let outages: Vec<_> = subject.outages_since(from_ms, until_ms).collect();
-        let longest = outages.iter().filter(|outage| outage.cause.is_some()).max_by_key(|outage| outage.down_ms);
+        let mut causes = BTreeMap::new();
+        for outage in &outages {
+            *causes.entry(zeta_bft_status::span::cause_text(outage)).or_default() += outage.count();
+        }
 
         // The outages still count the repairs that the record has dropped.
         let counted = outages.iter().filter(|outage| outage.start_ms >= from_ms).map(|outage| outage.repair_count);
@@ -145,12 +147,17 @@ impl SubjectDay {
             ..RecordedOutage::default()
         };
 
+        let not_run = subject
+            .repairs_during(&day)
+            .filter(|repair| repair.result == zeta_bft_outages::RepairResult::NotRun)
+            .count();
+
         Self {
             name: name.to_owned(),
             outages: outages.iter().map(RecordedOutage::count).sum(),
             down_ms: time_in_states_ms(subject, from_ms, until_ms, |state| state == UptimeState::Down),
-            cause: longest.and_then(|outage| Reason::from_word(&outage.cause.as_ref()?.reason)),
-            repairs: u64::from(day.repair_count).max(subject.repairs_during(&day).count() as u64),
+            causes,
+            repairs: u64::from(day.repair_count).max(subject.repairs_during(&day).count() as u64) - not_run as u64,
             repair_summary: subject.repair_summary(&day),
         }
     }

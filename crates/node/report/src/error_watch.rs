@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::health::Health;
 
 const READ_INTERVAL: Duration = Duration::from_secs(15);
 const TICKS_LIMIT: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub async fn run(settings: &Settings, period: Duration) {
 
 /// Whether there is a crashed plain unit or a failing persona, whose error line [`run`] would read.
 pub fn has_subject_to_read(view: &QuorumView) -> bool {
-    view.subjects.iter().any(|subject| may_have_crashed(view, subject) || has_generic_tick_fault(view, subject))
+    view.subjects.iter().any(|subject| may_have_crashed(subject) || has_generic_tick_fault(subject))
 }
 
 /// Reads the error line of each crashed plain unit and each failing persona once. Returns whether any was found.
@@ -47,10 +47,11 @@ async fn read_error_lines(settings: &Settings) -> bool {
         let audience = ReportAudience::Page {
             since_ms: overview.health_or_repair_problem(&subject.name).and_then(|problem| problem.since_ms),
         };
-        if may_have_crashed(&overview.view, subject) {
-            let crash = sources::read_crash(audience, settings, subject, READ_INTERVAL).await;
+        if may_have_crashed(subject) {
+            let crash =
+                sources::read_crash(audience, settings, subject, audience.paged_outage_start_ms(), READ_INTERVAL).await;
             has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());
-        } else if has_generic_tick_fault(&overview.view, subject) {
+        } else if has_generic_tick_fault(subject) {
             let ticks = sources::read_ticks(audience, &settings.paths, subject, TICKS_LIMIT).await;
             has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();
         }
@@ -59,16 +60,16 @@ async fn read_error_lines(settings: &Settings) -> bool {
 }
 
 /// Whether a persona's ticks fail with a reason that many faults share.
-fn has_generic_tick_fault(view: &QuorumView, subject: &SubjectView) -> bool {
-    let assessment = health::assess(view, subject);
+fn has_generic_tick_fault(subject: &SubjectView) -> bool {
+    let assessment = subject.assessment();
     subject.kind == KindName::Persona
         && matches!(assessment.health, Health::Failing | Health::Blocked)
         && matches!(assessment.reason, Some(Reason::Setup | Reason::TickFailed | Reason::CliBroken))
 }
 
 /// Whether a plain unit has crashed, or has not worked since it was started again.
-fn may_have_crashed(view: &QuorumView, subject: &SubjectView) -> bool {
-    let assessment = health::assess(view, subject);
+fn may_have_crashed(subject: &SubjectView) -> bool {
+    let assessment = subject.assessment();
     let is_down = match assessment.health {
         Health::Failing => subject.pid.is_none() || assessment.reason == Some(Reason::AutoRestart),
         Health::Unknown => true,

@@ -4,11 +4,13 @@ use crate::crash::CrashDetails;
 use crate::{ListedSubject, ReportAudience, findings, login, sources};
 use std::path::Path;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -17,8 +19,8 @@ use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_published::own_text;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
-use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::problems::{ProblemKind, wrappers};
+use zeta_bft_status::health::Health;
+use zeta_bft_status::problems::wrappers;
 use zeta_bft_status::response::details::{K3sChange, RunDetails, SubjectDetails};
 use zeta_bft_status::site::LocalSetup;
 
@@ -39,10 +41,13 @@ pub(crate) async fn query_sources(
     limit: Duration,
 ) -> GatheredDetails {
     let ListedSubject { view, subject, .. } = listed;
-    let assessment = health::assess(view, subject);
+    let assessment = subject.assessment();
     let settings = zeta_bft_config::load(paths).ok();
     let policy = settings.as_ref().map(|settings| &*settings.policy);
     let is_paged = audience.paged_outage_start_ms().is_some();
+
+    let since_ms =
+        audience.paged_outage_start_ms().or(listed.health_or_repair_problem().and_then(|problem| problem.since_ms));
 
     let has_exited = assessment.has_exited(subject);
     let last_exit = async {
@@ -65,7 +70,7 @@ pub(crate) async fn query_sources(
         if !has_failed_run {
             return None;
         }
-        sources::read_crash(audience, settings.as_ref()?, subject, limit).await
+        sources::read_crash(audience, settings.as_ref()?, subject, since_ms, limit).await
     };
 
     // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a
@@ -79,9 +84,10 @@ pub(crate) async fn query_sources(
     let has_steps = assessment.has_fault() || is_paged || is_under_repair;
     let receipts = async { if has_steps { sources::fetch_receipts(paths, subject, limit).await } else { None } };
 
-    // The unit may have gone down while no warden ran.
+    // The log of outages dates every other state.
+    let is_left_alone = assessment.health == Health::Stopped || subject.held_by == Some(Known(HeldBy::Operator));
     let down_since = async {
-        if audience != ReportAudience::Operator || assessment.health == Health::Ok {
+        if audience != ReportAudience::Operator || !is_left_alone {
             return None;
         }
         sources::subject_down_since(paths, policy?, subject, limit).await
@@ -112,7 +118,8 @@ pub(crate) async fn query_sources(
     let mut probed_run = None;
     if let Some((settings, finding)) = probed_settings.zip(finding.as_mut()) {
         probed_run =
-            sources::read_running_errors(audience, settings, subject, finding.evidence_line.clone(), limit).await;
+            sources::read_running_errors(audience, settings, subject, since_ms, finding.evidence_line.clone(), limit)
+                .await;
         let masked = probed_run.as_mut().and_then(|run| run.probe_line.take());
         finding.evidence_line = masked.or(finding.evidence_line.take());
     }
@@ -188,9 +195,18 @@ async fn run_timed<T>(limit: Duration, read: impl Future<Output = T>) -> TimedAn
 }
 
 fn run_details(
-    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines, .. }: CrashDetails,
+    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, disk, last_lines, .. }: CrashDetails,
 ) -> RunDetails {
-    RunDetails { exit_code, signal, ended_ms: at_ms, error_line, error_line_kind: quoted, port_holder, last_lines }
+    RunDetails {
+        exit_code,
+        signal,
+        ended_ms: at_ms,
+        error_line,
+        error_line_kind: quoted,
+        port_holder,
+        disk,
+        last_lines,
+    }
 }
 
 /// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no
@@ -198,7 +214,7 @@ fn run_details(
 fn settings_advice(persona: &PersonaId, notes: &WrapperNotes, policy: Option<&Policy>) -> Option<String> {
     let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
     let problem = wrappers::settings_problem(persona, notes.settings.first()?, uid);
-    if problem.kind == ProblemKind::SettingsDamaged { problem.next_step } else { None }
+    if problem.cause == Cause::SettingsDamaged { problem.next_step } else { None }
 }
 
 #[cfg(test)]

@@ -25,11 +25,11 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_outages::OutageSpan;
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::prospect::RepairProspect;
 use zeta_bft_status::response::{FaultResponse, PageInDelivery, SubjectSituation, decide_response};
 use zeta_bft_status::site::LocalSetup;
-use zeta_bft_status::span::OutageSpan;
 
 /// Who a report is for. This decides what the report may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl ListedSubject<'_> {
     /// The problem of the subject's health or repair. None is listed while the node starts.
     fn health_or_repair_problem(&self) -> Option<&Problem> {
         let is_about_subject = |problem: &&Problem| problem.subject.as_ref() == Some(&self.subject.name);
-        self.problems.iter().filter(is_about_subject).find(|problem| problem.kind.is_health_or_repair())
+        self.problems.iter().filter(is_about_subject).find(|problem| problem.cause.is_health_or_repair())
     }
 }
 

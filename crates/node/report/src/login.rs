@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
+use zeta_bft_causes::Cause;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -12,7 +13,7 @@ use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::platform::{Platform, current_platform};
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode};
 use zeta_bft_status::site::LocalSetup;
 
 /// The command that logs the persona's CLI in. It is meant for root's shell, or for the operator's under `up`. The
@@ -75,8 +76,7 @@ fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Pr
 
     let text = format!("{persona}'s {login} is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
     let next_step = format!("Log in again {how}.{}", advice.unwrap_or_default());
-    let problem =
-        Problem::new(ProblemKind::Credential, Severity::Warning, text, next_step).with_subject(persona.as_str());
+    let problem = Problem::new(Cause::Credential, Severity::Warning, text, next_step).with_subject(persona.as_str());
     Some(Problem { key: Some("login".to_owned()), ..problem })
 }
 

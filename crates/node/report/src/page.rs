@@ -5,25 +5,23 @@ mod related;
 use super::{ListedSubject, ReportAudience, SubjectReport, findings, gather, sources};
 use crate::client;
 use std::time::Duration;
+use zeta_bft_causes::{Attention, Cause, Reporter};
 use zeta_bft_config::Settings;
 use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
+use zeta_bft_outages::OutageSpan;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::page_text::{PageField, PageText, SEPARATOR};
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::response::details::QuotedLineKind;
 use zeta_bft_status::response::{self, LineLabel, PageInDelivery};
 use zeta_bft_status::site::LocalSetup;
-use zeta_bft_status::span::OutageSpan;
-use zeta_bft_status::warnings;
 use zeta_bft_untrusted as untrusted;
 use zeta_bft_untrusted::mask::mask_lines;
 
@@ -53,8 +51,6 @@ pub fn resolved_text(notice: &Notice, ended_ms: u64, removal: Option<String>) ->
 /// A sentence that says that the page's topic is turned off or no longer configured. `None` if it is still watched.
 /// Such a change resolves the page, although its problem may last.
 pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
-    use PageCause::{FewVendors, FleetProcess, PostsUnstaffed};
-
     let topic = &notice.topic;
     if let Some(name) = &topic.subject {
         if notice.is_turned_off {
@@ -64,24 +60,20 @@ pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
         return is_removed.then(|| format!("{name} is no longer guarded"));
     }
 
-    let cause = topic.known_cause()?;
-    let (is_removed, text) = match cause {
-        PostsUnstaffed | FewVendors => (settings.posts.is_none(), "guard posts are no longer configured"),
-        PageCause::UnitFailed => (!settings.node_watch.is_on, "failed units are no longer reported"),
-        PageCause::DiskLow | PageCause::DiskReadOnly => {
+    let (is_removed, text) = match (topic.cause, topic.cause.reporter()) {
+        (Cause::PostsUnstaffed | Cause::FewVendors, _) => {
+            (settings.posts.is_none(), "guard posts are no longer configured")
+        }
+        (Cause::UnitFailed, _) => (!settings.node_watch.is_on, "failed units are no longer reported"),
+        (Cause::DiskLow | Cause::DiskReadOnly, _) => {
             let path = topic.reason.as_deref()?;
             let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores_unit(&mount_unit_name(path));
             return is_ignored.then(|| format!("the disk at {path} is no longer watched"));
         }
-        _ => {
-            if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) {
-                (settings.fleet.is_none(), "this node is no longer in a fleet")
-            } else if PageCause::WARNINGS.contains(&cause) && warnings::problem_kind(cause).is_node_warning() {
-                (settings.k3s.is_empty(), "k3s is no longer guarded")
-            } else {
-                return None;
-            }
-        }
+        (_, Reporter::NodeWatch(_)) => (!settings.node_watch.is_on, "the rest of the node is no longer watched"),
+        (_, Reporter::Fleet) => (settings.fleet.is_none(), "this node is no longer in a fleet"),
+        (_, Reporter::K3sCheck(_)) => (settings.k3s.is_empty(), "k3s is no longer guarded"),
+        (_, Reporter::Warden | Reporter::SubjectCheck(_)) => return None,
     };
     is_removed.then(|| text.to_owned())
 }
@@ -93,7 +85,7 @@ fn ended_headline(notice: &Notice, ended_ms: u64) -> String {
     let after = if notice.is_only_noticed { String::new() } else { format!(" after {lasted}") };
 
     // A unit also leaves the list when it is reset, stopped, ignored or guarded.
-    if notice.topic.known_cause() == Some(PageCause::UnitFailed) {
+    if notice.topic.cause == Cause::UnitFailed {
         return format!("no unit is left to report{after}. Was: {}", headline(notice));
     }
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
@@ -136,7 +128,10 @@ async fn page_for_ended_fault(
 ) -> PageText {
     let start_ms = notice_span(notice).start_ms();
     let mut fields = vec![
-        PageField::start_time(notice.is_only_noticed, OutageSpan::unbroken(start_ms).since_text(clock::unix_ms())),
+        PageField::start_time(
+            notice.is_only_noticed,
+            zeta_bft_status::span::since_text(OutageSpan::unbroken(start_ms), clock::unix_ms()),
+        ),
         PageField::new("Ended", rfc3339_s(over_ms / 1000)),
     ];
 
@@ -172,8 +167,10 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
         is_only_noticed: notice.is_only_noticed,
         ..PageText::default()
     };
-    // A test page has no cause.
-    let Some(cause) = notice.topic.known_cause() else { return queued };
+    let cause = notice.topic.cause;
+    if cause == Cause::Test {
+        return queued;
+    }
 
     let (overview, report) = await_finding(paths, notice, cause, limit).await;
     let mut text = match &report {
@@ -182,7 +179,7 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
     };
 
     let quotes_logs = settings.is_some_and(|settings| settings.pods.values().any(|pods| pods.quotes_logs));
-    if cause == PageCause::Workload
+    if cause == Cause::Workload
         && quotes_logs
         && let Some(key) = notice.topic.reason.as_deref()
     {
@@ -190,10 +187,10 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
         text.fields = [workload_log_fields(paths, key).await, text.fields].concat();
     }
 
-    if cause == PageCause::CrashesOften
+    if cause == Cause::CrashesOften
         && let Some(settings) = settings
     {
-        text.fields.splice(..0, last_crash_field(settings, &overview, notice, limit).await);
+        text.fields.splice(..0, last_crash_fields(settings, &overview, notice, limit).await.unwrap_or_default());
     }
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
@@ -202,18 +199,24 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
     text
 }
 
-/// Quotes the error line of the subject's last failed run, for a subject that crashes often but works now.
-async fn last_crash_field(
+/// Says how the last failed run ended, for a subject that crashes often but works now.
+async fn last_crash_fields(
     settings: &Settings,
     overview: &NodeOverview,
     notice: &Notice,
     limit: Duration,
-) -> Option<PageField> {
+) -> Option<Vec<PageField>> {
     let subject = overview.view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref())?;
-    let crash = sources::read_crash(ReportAudience::Page { since_ms: None }, settings, subject, limit).await?;
+    let crash = sources::read_crash(ReportAudience::Page { since_ms: None }, settings, subject, None, limit).await?;
+
+    let signal = crash.signal.map(|signal| format!("killed by signal {signal}"));
+    let exit = signal.or(crash.exit_code.map(|code| format!("status {code}")));
+    // A process cannot announce that it is killed.
+    let line = crash.cause_line().filter(|_| crash.signal != Some(rustix::process::Signal::KILL.as_raw()));
 
     let label = LineLabel::for_quote(crash.quoted != QuotedLineKind::Error);
-    Some(PageField::new(label.as_str(), untrusted::safe_quote(&crash.error_line?)))
+    let quote = line.map(|line| PageField::new(label.as_str(), untrusted::safe_quote(line)));
+    Some(quote.into_iter().chain(exit.map(|exit| PageField::new("Last crash", exit))).collect())
 }
 
 /// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.
@@ -237,10 +240,10 @@ async fn workload_log_fields(paths: &Paths, warning_key: &str) -> Vec<PageField>
 async fn await_finding(
     paths: &Paths,
     notice: &Notice,
-    cause: PageCause,
+    cause: Cause,
     limit: Duration,
 ) -> (NodeOverview, Option<SubjectReport>) {
-    let is_from_rule = matches!(cause, PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside);
+    let is_from_rule = matches!(cause, Cause::Environment | Cause::WantsHuman | Cause::CopiedAside);
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
     let audience = ReportAudience::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
@@ -261,7 +264,7 @@ async fn await_finding(
         let report = SubjectReport::from_gathered(listed, gathered, span.or(Some(notice_span(notice))), Some(page));
 
         let names_cause = report.response.next_step.finding.is_some()
-            && (is_fault || cause != PageCause::Environment)
+            && (is_fault || cause != Cause::Environment)
             && !findings::is_k3s_starting_or_stopping(&overview.view, &report.samples);
         // Waiting can help only a page that a k3s rule has raised and that is not explained yet.
         let is_final = !is_from_rule
@@ -277,7 +280,7 @@ async fn await_finding(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_alerter::BadSpells;
+    use zeta_bft_outages::BadSpells;
     use zeta_bft_paging::destination::Destination;
     use zeta_bft_status::outage::OutageHeadline;
 
@@ -297,13 +300,14 @@ mod tests {
             ("disk_full", None, "ended after 9 s. Was: text"),
             ("unit_failed", None, "failed units are no longer reported"),
         ] {
-            let mut notice = Notice::one_off(Destination::Webhook, cause, "text", 0);
+            let mut notice =
+                Notice::one_off(Destination::Webhook, zeta_bft_causes::Cause::from_word(cause).unwrap(), "text", 0);
             notice.topic.subject = subject.map(str::to_owned);
             assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, expected);
         }
 
         let mut notice =
-            Notice { is_turned_off: true, ..Notice::one_off(Destination::Webhook, "environment", "text", 0) };
+            Notice { is_turned_off: true, ..Notice::one_off(Destination::Webhook, Cause::Environment, "text", 0) };
         notice.topic.subject = Some("otto".to_owned());
         assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, "otto is turned off");
     }
@@ -311,7 +315,7 @@ mod tests {
     #[test]
     fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {
         let mut notice =
-            Notice::one_off(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
+            Notice::one_off(Destination::Webhook, Cause::Environment, "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
             resolved_text(&notice, 181_000, None).headline,

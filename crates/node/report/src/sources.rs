@@ -59,7 +59,6 @@ pub(super) async fn read_ticks(
         save_error_digest(paths, subject, line, read_ns);
     }
 
-    let failing_since_ms = response.failing_since_ms;
     let state = TickState::try_from(response).ok()?;
     let age_ms = |at| u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
     let failure = state.last.as_ref().filter(|last| last.fault.is_some()).map(|last| details::RunDetails {
@@ -73,7 +72,6 @@ pub(super) async fn read_ticks(
         running_age_ms: state.running_since.map(age_ms),
         has_last_failed: state.last.as_ref().map(|last| last.fault.is_some()),
         failure,
-        failing_since_ms,
     })
 }
 
@@ -128,6 +126,7 @@ pub(super) async fn read_crash(
     audience: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
+    since_ms: Option<u64>,
     limit: Duration,
 ) -> Option<CrashDetails> {
     if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
@@ -135,13 +134,7 @@ pub(super) async fn read_crash(
     }
     // If the subject runs again, name no invocation, which selects the last run that failed.
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
-    let run = RunQuery {
-        subject: subject.name.clone(),
-        invocation,
-        since_ms: audience.paged_outage_start_ms(),
-        is_running: false,
-        probe_line: None,
-    };
+    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms, is_running: false, probe_line: None };
 
     match audience {
         ReportAudience::Operator => with_timeout(limit, crash::read_details(settings, &run)).await,
@@ -165,17 +158,12 @@ pub(super) async fn read_running_errors(
     audience: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
+    since_ms: Option<u64>,
     probe_line: Option<String>,
     limit: Duration,
 ) -> Option<CrashDetails> {
     let invocation = Some(subject.incarnation.clone());
-    let run = RunQuery {
-        subject: subject.name.clone(),
-        invocation,
-        since_ms: audience.paged_outage_start_ms(),
-        is_running: true,
-        probe_line,
-    };
+    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms, is_running: true, probe_line };
 
     match audience {
         ReportAudience::Operator if ServiceManager::for_paths(&settings.paths) != ServiceManager::Up => {

@@ -157,7 +157,7 @@ impl ThreadSample {
 }
 
 /// The processes whose control group is that of one of `units`, or below it.
-fn processes_in_units(units: &[String]) -> VecDeque<u32> {
+pub fn processes_in_units(units: &[String]) -> VecDeque<u32> {
     let is_in_unit = |pid: &u32| {
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
         groups.split(['/', '\n']).any(|group| units.iter().any(|unit| unit == group))

@@ -10,6 +10,8 @@ pub mod rate;
 pub mod config_watch;
 #[cfg(feature = "node")]
 pub mod dates;
+#[cfg(feature = "disks")]
+pub mod disks;
 #[cfg(feature = "node")]
 pub mod log;
 #[cfg(feature = "node")]

@@ -1,6 +1,7 @@
 //! Test data for other crates: a policy, a healthy status view and receipts, all based on the test roster.
 
 use crate::protocol::evidence::{Attestation, EvidenceStrength, ExitZero, FaultClass, Reason, Verdict};
+use crate::protocol::health::{Health, HealthAssessment, HealthReport};
 use crate::protocol::policy::{BudgetPolicy, Mode, Policy, RepairRules, SubjectKind, SubjectPolicy, Timing};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject, vendor};
 use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, Receipt, ReceiptKind, StateName};
@@ -59,6 +60,7 @@ pub fn said(name: &str, verdict: Verdict, class: Option<FaultClass>) -> Attestat
 pub fn healthy(name: &str) -> SubjectStatus {
     SubjectStatus {
         subject: subject(name),
+        health: HealthAssessment { health: Health::Ok, reason: Some(Reason::Running), vendors: 2, first_tick: None },
         state: StateName::Healthy,
         held_by: None,
         reason: "",
@@ -160,4 +162,20 @@ pub fn lift_caps(policy: &mut Policy) {
         subject.budget.is_hard_cap = subject.kind == SubjectKind::K3s;
         subject.budget.counts_preventive_runs = false;
     }
+}
+
+/// Gives each subject the health that the verdicts of the live agents add up to.
+pub fn assessed(view: &WardenView, policy: &Policy) -> WardenView {
+    let assess = |status: &SubjectStatus| {
+        let report = |(persona, verdict): &(_, Attestation)| {
+            let voter = view.personas.iter().find(|voter| voter.persona == *persona)?;
+            let counts = voter.live && !voter.quarantined && voter.policy_matches != Some(false);
+            let report =
+                HealthReport::new(&voter.vendor, policy.subject(&status.subject)?, verdict, status.pid.is_some());
+            (counts && verdict.incarnation == status.incarnation).then_some(report)
+        };
+        let reports: Vec<_> = status.verdicts.iter().filter_map(report).collect();
+        SubjectStatus { health: HealthAssessment::tally(&reports, 2), ..status.clone() }
+    };
+    WardenView { subjects: view.subjects.iter().map(assess).collect(), ..view.clone() }
 }

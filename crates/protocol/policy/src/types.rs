@@ -12,7 +12,7 @@ use std::time::Duration;
 ///
 /// The safety rules use only this clock (rule S4). It is monotonic, shared by the whole node, and keeps counting during
 /// suspend. Timestamps from different boots are not comparable, so statements also carry the [`BootId`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Timestamp(u64);
 
 impl Timestamp {

@@ -44,10 +44,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
 use zeta_bft_backend::suspend::SuspendWatch;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_host::clock;
@@ -344,24 +344,21 @@ impl K3sSampler {
     fn publish_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.config.grace);
         let unknown = conditions::inconclusive_names(sample.conditions.as_deref().unwrap_or_default(), is_starting);
-        board.set_unchecked_keys(PageCause::NodeCondition, unknown);
+        board.set_unchecked_keys(Cause::NodeCondition, unknown);
         board.set(
-            PageCause::NodeCondition,
+            Cause::NodeCondition,
             sample.conditions.as_deref().and_then(|all| conditions::warnings(all, is_starting)),
         );
         board.set(
-            PageCause::EvictionNear,
+            Cause::EvictionNear,
             sample.levels.as_deref().and_then(|all| eviction::warnings(all, self.has_credential)),
         );
-        board.set(
-            PageCause::Credential,
-            self.credential.credential_warnings(self.observer.api_target().node.as_deref()),
-        );
-        board.set_check_result(PageCause::K3sPeer, self.peers.latest_warnings.clone());
+        board.set(Cause::Credential, self.credential.credential_warnings(self.observer.api_target().node.as_deref()));
+        board.set_check_result(Cause::K3sPeer, self.peers.latest_warnings.clone());
 
         let is_log_read = !self.observer.unreadable_sources.contains_key(&FactSource::Log);
         let tunnels = self.tunnels.check(sample);
-        board.set_check_result(PageCause::K3sTunnel, if is_log_read { tunnels } else { None });
+        board.set_check_result(Cause::K3sTunnel, if is_log_read { tunnels } else { None });
 
         self.publish_failing_checks(board, sample);
         self.publish_config_warnings(board, sample);
@@ -386,10 +383,8 @@ impl K3sSampler {
         let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
         let has_peers = self.pod_network.has_peers() || !self.config.others.is_empty();
         let path = if has_peers { DnsRoute::BetweenNodes { backend } } else { DnsRoute::Local };
-        board.set(
-            PageCause::ClusterDns,
-            self.dns_monitor.warnings(sample, reading, path, &mut self.experience.is_dns_down),
-        );
+        board
+            .set(Cause::ClusterDns, self.dns_monitor.warnings(sample, reading, path, &mut self.experience.is_dns_down));
     }
 
     /// Warns about the agent's own checks that cannot run, such as an unreadable log or a blocked probe.
@@ -412,8 +407,8 @@ impl K3sSampler {
             None => undecided.push(credential::PROBES_KEY.to_owned()),
         }
 
-        board.set_unchecked_keys(PageCause::CheckFails, undecided);
-        board.set(PageCause::CheckFails, Some(warnings));
+        board.set_unchecked_keys(Cause::CheckFails, undecided);
+        board.set(Cause::CheckFails, Some(warnings));
     }
 
     /// Warns about mistakes in k3s's configuration, a renamed node, the clock and lost spare addresses.
@@ -431,7 +426,7 @@ impl K3sSampler {
         if clock_warnings.is_none() {
             undecided.push(clock_advice::WARNING_KEY.to_owned());
         }
-        board.set_unchecked_keys(PageCause::K3sConfig, undecided);
+        board.set_unchecked_keys(Cause::K3sConfig, undecided);
 
         let addresses = self.pod_network.lost_spare_addresses.iter().map(spare_address::lost_address_notice);
         let host_warnings = renamed.into_iter().chain(clock_warnings).flatten().chain(addresses);
@@ -440,7 +435,7 @@ impl K3sSampler {
         let is_failing = sample.livez.fails() || sample.kubelet.fails();
         let mistakes = if is_failing { None } else { self.observer.config_mistakes.as_ref() };
         let warnings = mistakes.map(|all| all.iter().map(ConfigMistake::warning).chain(host_warnings).collect());
-        board.set(PageCause::K3sConfig, warnings);
+        board.set(Cause::K3sConfig, warnings);
     }
 
     /// Reads the unit's current state. Returns whether it changed.

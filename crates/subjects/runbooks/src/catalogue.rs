@@ -3,7 +3,7 @@
 mod symptoms;
 
 use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NETWORK, NODE, STUCK_START, WRONG_SETTING};
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 
 /// The program that every entry's commands call.
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
@@ -20,7 +20,7 @@ pub(crate) const ROLL_BACK_CONFIG: &str = "roll-back-config";
 pub(crate) const ROLL_BACK_ANY_CONFIG: &str = "roll-back-config-any";
 /// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
 /// disk warning's key begins with its mount point, hence `/`.
-pub(crate) const DISK_WARNING: (PageCause, &str) = (PageCause::EvictionNear, "/");
+pub(crate) const DISK_WARNING: (Cause, &str) = (Cause::EvictionNear, "/");
 
 /// The description of one built-in runbook.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct CatalogueEntry {
     symptom_rules: &'static [&'static [&'static str]],
     /// Ties the runbook to a k3s warning, given as (cause, prefix of the warning's key). If set, the precondition holds
     /// only while such a warning is active.
-    pub(crate) warning: Option<(PageCause, &'static str)>,
+    pub(crate) warning: Option<(Cause, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,
     /// Whether the runbook has a `remember` command, which saves the healthy state that it restores.
@@ -222,7 +222,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         name: RESTART_WORKLOAD,
         description: "Delete a listed workload's crash-looping pods on this node.",
         symptom_rules: &[&["cni-not-ready", "node-not-ready"]],
-        warning: Some((PageCause::Workload, "")),
+        warning: Some((Cause::Workload, "")),
         has_undo: false,
         ..PREVENTIVE_DEFAULTS
     },

@@ -5,7 +5,7 @@ use crate::catalogue::{
     ROLL_BACK_PREVIOUS, ROLL_BACK_TOKEN, SCRIPT, split_workload,
 };
 use crate::settings::RunbookSettings;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 use zeta_bft_settings::platform::current_platform;
 
 impl CatalogueEntry {
@@ -62,7 +62,7 @@ fn token_copy_hint(configured: &[RunbookSettings]) -> Option<String> {
 }
 
 /// Suggests the built-in runbooks that free disk space, if a warning's cause and key meet their precondition.
-pub fn hint_for_warning(cause: PageCause, warning_key: &str, configured: &[RunbookSettings]) -> Option<String> {
+pub fn hint_for_warning(cause: Cause, warning_key: &str, configured: &[RunbookSettings]) -> Option<String> {
     let (disk_cause, key_prefix) = DISK_WARNING;
     if cause != disk_cause || !warning_key.starts_with(key_prefix) {
         return None;

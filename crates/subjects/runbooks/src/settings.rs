@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use toml::Spanned;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::NO_RUNBOOK_ANSWER;
 use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_policy::never;
 use zeta_bft_policy::types::{NameError, NodeId, SubjectName};
 use zeta_bft_settings::duration::ConfigDuration;
@@ -45,7 +45,7 @@ pub struct RunbookSettings {
     pub remember: Vec<String>,
     /// Ties the runbook to a warning, given as (cause, prefix of the warning's key). If set, an agent reports the
     /// precondition as true only while it also sees such a warning.
-    pub warning: Option<(PageCause, String)>,
+    pub warning: Option<(Cause, String)>,
 }
 
 /// The facts about a k3s subject that the built-in runbooks need.

@@ -4,7 +4,7 @@ use super::super::text::render;
 use super::super::{NodeOverview, Terminal, exit_code, to_json};
 use proptest::prelude::*;
 use proptest::sample::select;
-use zeta_bft_core::fixture::{all_well, now, policy, said};
+use zeta_bft_core::fixture::{all_well, assessed, now, policy, said};
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, persona, roster};
@@ -25,6 +25,7 @@ struct Outputs {
 fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let roster = roster();
     let policy = Policy { mode, ..policy() };
+    let view = &assessed(view, &policy);
     let background =
         ViewContext { roster: &roster, policy: &policy, is_isolated: true, has_disk_trouble: false, now: now() };
     let shown = inspect::quorum_view(view, background, Some(&view.subjects[1].subject), |_| None);

@@ -1,14 +1,16 @@
 //! Writes a page as the warden does, and reads it as an operator does.
 
 use std::time::Duration;
-use zeta_bft_alerter::{DuePage, PageSeverity, PageTrigger, Topic};
+use zeta_bft_alerter::{DuePage, PageTrigger, Topic};
+use zeta_bft_causes::{Cause, PageSeverity};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
+use zeta_bft_outages::{ClockReading, OutageLog, OutageSpan};
+use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::tracker::ProblemTracker;
@@ -24,12 +26,11 @@ pub struct Node<'a> {
 }
 
 impl Node<'_> {
-    /// The page about a subject's outage. `None` if it has none.
-    pub fn page(&self, view: &WardenView, facts: WardenFacts, subject: &SubjectName) -> Option<String> {
-        let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
+    /// The problem list, as `status` gets it.
+    pub fn overview(&self, view: &WardenView, facts: &WardenFacts, log: &OutageLog) -> NodeOverview {
         let tracker = ProblemTracker::new(LocalSetup::default(), Timestamp::ZERO);
         tracker.set_surveyed_problems(Vec::new());
-        tracker.set_facts(facts.clone());
+        tracker.set_facts(facts.clone(), log);
 
         let at = ViewContext {
             roster: self.roster,
@@ -38,16 +39,23 @@ impl Node<'_> {
             has_disk_trouble: false,
             now: facts.at,
         };
-        let overview = tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms);
+        tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms)
+    }
 
-        let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(PageCause::StillDown.as_str()) };
+    /// The page about a subject's outage. `None` if it has none.
+    pub fn page(&self, view: &WardenView, facts: WardenFacts, subject: &SubjectName) -> Option<String> {
+        let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
+        let mut log = OutageLog::resume(Default::default(), self.policy.timing, Timestamp::ZERO);
+        log.observe(ClockReading { boot: facts.at, unix_ms: self.unix_ms }, &facts);
+        let overview = self.overview(view, &facts, &log);
+
+        let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(Cause::StillDown) };
         let page = DuePage {
             topic,
             trigger: PageTrigger::First,
             severity: PageSeverity::Critical,
-            since_ms,
-            is_only_noticed: false,
-            earlier_spells: None,
+            span: OutageSpan::unbroken(since_ms),
+            has_other_cause: false,
             needs_person: false,
         };
         Some(PageText::from_due_page(&page, &overview, &facts, self.unix_ms).to_string())

@@ -2,7 +2,7 @@
 
 use super::{COPY, DAMAGE, Fault, UNEXPLAINED};
 use std::collections::BTreeSet;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 
 /// How many different rules [`Judge::require`] is called with.
 pub const RULES: usize = 9;
@@ -19,7 +19,7 @@ struct Outage {
     /// When each restart ran.
     restarts: Vec<u64>,
     copies: usize,
-    pages: Vec<PageCause>,
+    pages: Vec<Cause>,
 }
 
 #[derive(Default)]
@@ -117,20 +117,20 @@ impl Judge {
         let is_known = has_returned && is_only_fault && !self.was_ladder_spent;
         self.require(is_known, is_retry, "a fault that returns at once gets only retries")?;
 
-        self.was_ladder_spent = earlier.is_some() || self.outage.pages.contains(&PageCause::LadderSpent);
+        self.was_ladder_spent = earlier.is_some() || self.outage.pages.contains(&Cause::LadderSpent);
         self.outage.restarts.push(now);
         self.restarts.push((fault, now));
         Ok(())
     }
 
-    pub fn paged(&mut self, cause: PageCause) -> Result<(), String> {
+    pub fn paged(&mut self, cause: Cause) -> Result<(), String> {
         self.note(&format!("PAGE {cause}"));
-        if matches!(cause, PageCause::NoQuorum | PageCause::Unconfirmed) {
+        if matches!(cause, Cause::NoQuorum | Cause::Unconfirmed) {
             return Ok(());
         }
         self.pages.push((self.fault(), self.now));
         self.outage.pages.push(cause);
-        self.was_ladder_spent |= cause == PageCause::LadderSpent && !self.outage.restarts.is_empty();
+        self.was_ladder_spent |= cause == Cause::LadderSpent && !self.outage.restarts.is_empty();
 
         // Five changes and one more each quarter of an hour, besides the first page of each cause.
         let causes = self.outage.pages.iter().collect::<BTreeSet<_>>().len() as u64;

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use testkit::rng::Rng;
-use zeta_bft_alerter::{self as alerter, ClockReading, DuePage};
+use zeta_bft_alerter::{self as alerter, DuePage};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_outages::ClockReading;
 use zeta_bft_paging::courier::PageRoutes;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
@@ -88,7 +89,7 @@ impl Phones {
             match notice {
                 alerter::Notice::Page(page) => dispatch.queue_page(page, text(page)),
                 alerter::Notice::Resolved { topics, spells, .. } => {
-                    dispatch.queue_resolved(topics, now.unix_ms, *spells)
+                    dispatch.queue_resolved(topics, now.unix_ms, *spells, &[])
                 }
                 alerter::Notice::Diagnosis(_) => {}
             }
@@ -130,8 +131,11 @@ impl Phones {
 }
 
 fn text(page: &DuePage) -> PageText {
-    let outage =
-        OutageHeadline { since_ms: Some(page.since_ms), needs_person: page.needs_person, ..OutageHeadline::default() };
+    let outage = OutageHeadline {
+        since_ms: Some(page.span.since_ms),
+        needs_person: page.needs_person,
+        ..OutageHeadline::default()
+    };
     PageText { outage: Some(outage), ..PageText::default() }
 }
 

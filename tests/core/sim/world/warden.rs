@@ -9,7 +9,6 @@ use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
-use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -20,6 +19,7 @@ use zeta_bft_core::protocol::warden::{
     WardenOptions,
 };
 use zeta_bft_core::wire::Proto;
+use zeta_bft_outages::ClockReading;
 
 /// When to crash the warden.
 pub(super) enum CrashPoint {
@@ -43,6 +43,25 @@ impl World {
         self.warden.as_ref().map(|process| &process.warden)
     }
 
+    /// Checks that `status` gives the outage that `page` is about the same span.
+    fn compare_readers(
+        &mut self,
+        page: &zeta_bft_alerter::DuePage,
+        facts: &zeta_bft_core::protocol::warden::facts::WardenFacts,
+    ) {
+        let Some((name, warden)) = page.topic.outage_subject().zip(self.core()) else { return };
+        let node = crate::advice::page::Node { roster: &self.roster, policy: &self.policy, unix_ms: self.wall_ms() };
+        let overview = node.overview(&warden.view(facts.at), facts, &self.pager.outages);
+
+        let has_outage = facts.subject(name).is_some_and(|subject| subject.outage.is_some());
+        let listed = overview.health_or_repair_problem(name).filter(|_| has_outage).and_then(|problem| problem.span());
+        if listed
+            .is_some_and(|span| (span.since_ms, span.earlier_spells) != (page.span.since_ms, page.span.earlier_spells))
+        {
+            self.checker.broken("page", format_args!("P4: {page:?}, but status has {listed:?}"));
+        }
+    }
+
     /// Gives the alerter the facts once a second, as the daemon does.
     fn poll_pager(&mut self) {
         let Some(warden) = self.core().filter(|_| self.now >= self.polled.0 + 1_000_000_000) else { return };
@@ -52,6 +71,7 @@ impl World {
         let now = ClockReading { boot: self.boottime(), unix_ms: self.wall_ms() };
         for sent in self.pager.poll(now, Duration::from_nanos(self.now), &facts) {
             self.note(|| format!("page: {:?}", sent.page));
+            self.compare_readers(&sent.page, &facts);
             self.checker.paged(&sent, self.journal.damaged, self.now);
         }
         if let Some(why) = self.pager.violation.take() {

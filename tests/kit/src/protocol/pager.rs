@@ -3,39 +3,40 @@
 //! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the time for a
 //!   reminder: 1, 2, 4 and then 8 hours for a critical page, a day for a warning, or a written `page_interval`.
 //! * **P2** One resolved notice closes all alerts of an outage, and only while the subject works.
-//! * **P3** All pages of one outage give the same start, which is not in the future.
+//! * **P3** All pages of one outage give the same start, which is not in the future. A stop ends an outage.
+//! * **P4** A page gives the start and the earlier downtime that `history` shows, and only outages with its own cause.
 //!
 //! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.
 
 use std::time::Duration;
-use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
+use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{
-    Alerter, AlerterFacts, AlerterSettings, ClockReading, DuePage, NodeFacts, Notice, OpenAlert, PageSeverity,
-    PageTrigger, Topic,
+    Alerter, AlerterFacts, AlerterSettings, DuePage, NodeFacts, Notice, OpenAlert, PageTrigger, Topic,
 };
+use zeta_bft_causes::{Cause, EndEvidence, PageSeverity};
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{self, SubjectFacts, SubjectHealth};
+use zeta_bft_outages::{ClockReading, OutageLog, OutageRecord};
 
 const CALM: Duration = Duration::from_secs(10);
 /// Each page with one of these causes asks for something of its own.
-const REQUESTS: [PageCause; 8] = [
-    PageCause::ApprovalWanted,
-    PageCause::RunbookApproval,
-    PageCause::RunbookFailed,
-    PageCause::RunbookUndoFailed,
-    PageCause::LadderPage,
-    PageCause::LeftStopped,
-    PageCause::CopiedAside,
-    PageCause::Equivocation,
+const REQUESTS: [Cause; 8] = [
+    Cause::ApprovalWanted,
+    Cause::RunbookApproval,
+    Cause::RunbookFailed,
+    Cause::RunbookUndoFailed,
+    Cause::LadderPage,
+    Cause::LeftStopped,
+    Cause::CopiedAside,
+    Cause::Equivocation,
 ];
 
 /// A page, with the facts from which the daemon would write its text.
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub page: DuePage,
-    pub cause: PageCause,
+    pub cause: Cause,
     pub subject: Option<SubjectFacts>,
     /// Whether an alert about another fault of the subject was open.
     pub is_other_fault: bool,
@@ -43,6 +44,8 @@ pub struct Sent {
     pub calm: Duration,
     /// The reminders since the last page with news, including this one.
     reminders: usize,
+    /// Whether its subject has been stopped since.
+    was_stopped: bool,
     at_ms: u64,
     /// The time on a clock that a reboot does not reset, and that nothing sets.
     elapsed: Duration,
@@ -63,6 +66,7 @@ impl Sent {
 pub struct Pager {
     settings: AlerterSettings,
     alerter: Alerter,
+    pub outages: OutageLog,
     /// The newest page of each open alert, oldest first.
     open: Vec<Sent>,
     /// The last page of each recently resolved problem, and when that was resolved.
@@ -81,6 +85,7 @@ impl Pager {
         Self {
             settings,
             alerter,
+            outages: OutageLog::resume(OutageRecord::default(), timing, now.boot),
             open: Vec::new(),
             resolved: Vec::new(),
             notices: None,
@@ -95,16 +100,19 @@ impl Pager {
             topic: sent.page.topic.clone(),
             severity: sent.page.severity,
             paged_ms: sent.at_ms,
-            since_ms: Some(sent.page.since_ms),
+            since_ms: Some(sent.page.span.since_ms),
             is_outage: true,
             needs_person: sent.page.needs_person,
             diagnosis: None,
         };
 
         let mut memory = self.alerter.memory();
+        let mut record = self.outages.record().clone();
         if is_reboot {
             memory.restart_page_delays();
+            record.restart_waits();
         }
+        self.outages = OutageLog::resume(record, self.settings.timing, now.boot);
         self.alerter = Alerter::resume(self.settings.clone(), now, self.open.iter().map(saved).collect(), memory);
     }
 
@@ -112,8 +120,8 @@ impl Pager {
         self.open.iter().filter(move |sent| sent.page.topic.subject.as_deref() == Some(subject.as_str()))
     }
 
-    pub fn is_open_for_node(&self, cause: PageCause) -> bool {
-        self.open.iter().any(|sent| sent.page.topic == Topic::for_node(cause.as_str()))
+    pub fn is_open_for_node(&self, cause: Cause) -> bool {
+        self.open.iter().any(|sent| sent.page.topic == Topic::for_node(cause))
     }
 
     /// Whether the subject's last page says that zeta-bft will do nothing more for it.
@@ -124,7 +132,14 @@ impl Pager {
     /// Steps the alerter, and returns its pages.
     pub fn poll(&mut self, now: ClockReading, elapsed: Duration, warden: &facts::WardenFacts) -> Vec<Sent> {
         let mut pages = Vec::new();
-        for notice in self.alerter.step(now, AlerterFacts { warden, node: &NodeFacts::default() }) {
+        for sent in &mut self.open {
+            let subject = sent.page.topic.subject.as_ref().and_then(|name| warden.subject(name));
+            sent.was_stopped |= subject.is_some_and(|subject| matches!(subject.health, SubjectHealth::Stopped { .. }));
+        }
+
+        self.outages.observe(now, warden);
+        let downtimes = &self.outages.downtimes();
+        for notice in self.alerter.step(now, AlerterFacts { warden, downtimes, node: &NodeFacts::default() }) {
             self.notices.iter_mut().for_each(|all| all.push(notice.clone()));
             let checked = match notice {
                 Notice::Page(page) => self.receive(page, now, elapsed, warden).map(|sent| pages.push(sent)),
@@ -144,11 +159,12 @@ impl Pager {
         warden: &facts::WardenFacts,
     ) -> Result<Sent, String> {
         let mut new = Sent {
-            cause: page.topic.known_cause().expect("the alerter has paged with it"),
+            cause: page.topic.cause,
             subject: page.topic.subject.as_ref().and_then(|name| warden.subject(name)).cloned(),
             is_other_fault: false,
             calm: CALM,
             reminders: 0,
+            was_stopped: false,
             at_ms: now.unix_ms,
             elapsed,
             instance: warden.instance.0,
@@ -171,7 +187,32 @@ impl Pager {
 
         self.open.retain(|sent| sent.page.topic != new.page.topic);
         self.open.push(new.clone());
-        checked.map(|()| new)
+        checked.and_then(|()| self.check_against_history(&new)).map(|()| new)
+    }
+
+    /// Reads the record as `history` does, and compares it with a page about a subject that is down.
+    fn check_against_history(&self, sent: &Sent) -> Result<(), String> {
+        let is_down = |subject: &&SubjectFacts| subject.health == SubjectHealth::Down && subject.outage.is_some();
+        let Some(subject) = sent.subject.as_ref().filter(is_down).filter(|_| sent.is_of_outage()) else {
+            return Ok(());
+        };
+        let outages: Vec<_> =
+            self.outages.record().subjects[subject.name.as_str()].outages_since(0, sent.at_ms).collect();
+
+        let span = sent.page.span;
+        let (last, earlier) = outages.split_last().ok_or_else(|| format!("P4: {:?} has no outage", sent.page))?;
+        let series =
+            span.earlier_spells.and_then(|spells| earlier.iter().rposition(|it| it.start_ms == spells.since_ms));
+        let series = series.map_or(&[][..], |first| &earlier[first..]);
+        let down_ms: u64 = series.iter().map(|outage| outage.down_ms).sum();
+        let has_other_fault =
+            series.last().and_then(|it| it.fault).zip(last.fault).is_some_and(|(a, b)| a.differs_from(b));
+
+        let has_same_start = last.end.is_none() && last.start_ms == span.since_ms;
+        if !has_same_start || down_ms != span.earlier_spells.map_or(0, |spells| spells.down_ms) || has_other_fault {
+            return Err(format!("P4: {:?}, but history has {outages:?}", sent.page));
+        }
+        Ok(())
     }
 
     /// The time that must pass after `last` before `new` may be sent as a reminder.
@@ -200,11 +241,7 @@ impl Pager {
         let was_down = |sent: &&Sent| sent.subject.as_ref().is_some_and(|it| it.health == SubjectHealth::Down);
         let may_outlast =
             |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next_action != facts::NextAction::Nothing;
-        match self
-            .open(&subject.name)
-            .filter(was_down)
-            .find(|sent| !may_outlast(sent) && sent.cause != PageCause::NoVote)
-        {
+        match self.open(&subject.name).filter(was_down).find(|sent| !may_outlast(sent) && sent.cause != Cause::NoVote) {
             Some(left) => Err(format!("P2: {topics:?} are resolved, but {:?} is not", left.page)),
             None => Ok(()),
         }
@@ -236,7 +273,7 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
         return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));
     }
 
-    if !may_have_recovered && new.page.since_ms != last.page.since_ms {
+    if !may_have_recovered && !last.was_stopped && new.page.span.since_ms != last.page.span.since_ms {
         return Err(format!("P3: {:?} has another start than {:?}", new.page, last.page));
     }
     Ok(())

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
@@ -27,6 +26,7 @@ use zeta_bft_core::protocol::warden::{
     ActionError, Attempt, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
 use zeta_bft_journal::{StoredRecord, recover};
+use zeta_bft_outages::ClockReading;
 use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 const CODEC: Scheme = Scheme::Symbolic([3; 32]);

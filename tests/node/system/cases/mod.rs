@@ -31,6 +31,7 @@ mod messages;
 mod nixos;
 mod node_watch;
 mod operator;
+mod outage_facts;
 mod outages;
 mod outcomes;
 mod persona_guide;
@@ -124,6 +125,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         logs::TESTS,
         node_watch::TESTS,
         outages::TESTS,
+        outage_facts::TESTS,
         readers::TESTS,
         recipes::TESTS,
         machines::TESTS,

@@ -2,12 +2,12 @@
 
 use super::super::facts::ListedProblem;
 use super::super::notice::Topic;
-use super::super::rules::{EndEvidence, RuleSelector};
+use super::super::rules::RuleSelector;
 use super::super::time::saturating_millis;
 use super::{Condition, Readiness, StepContext};
 use std::time::Duration;
+use zeta_bft_causes::{Cause, EndEvidence};
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
     Blindness, FleetFacts, JournalFault, SubjectFacts, SubjectHealth, VoteStatus,
 };
@@ -29,7 +29,7 @@ pub(in super::super) fn node_conditions(context: StepContext<'_>) -> Vec<Conditi
         warden
             .dissents
             .iter()
-            .map(|(persona, _)| condition_about_subject(context, PageCause::Dissent, &SubjectName::agent(persona))),
+            .map(|(persona, _)| condition_about_subject(context, Cause::Dissent, &SubjectName::agent(persona))),
     );
     conditions.extend(warden.fleet.iter().flat_map(|fleet| fleet_conditions(context, fleet)));
     conditions.extend(context.facts.node.listed_problems.iter().map(|listed| listed_condition(context, listed)));
@@ -37,13 +37,13 @@ pub(in super::super) fn node_conditions(context: StepContext<'_>) -> Vec<Conditi
 }
 
 /// A condition about the whole node, with the paging rule for `cause`.
-fn node_condition(context: StepContext<'_>, cause: PageCause) -> Condition {
-    Condition::new(Topic::for_node(cause.as_str()), RuleSelector::new(cause, false).rule(context.settings))
+fn node_condition(context: StepContext<'_>, cause: Cause) -> Condition {
+    Condition::new(Topic::for_node(cause), RuleSelector::new(cause, false).rule(context.settings))
 }
 
 /// A condition about `subject`, with the paging rule for `cause`. It sends no page while the subject is on hold.
-fn condition_about_subject(context: StepContext<'_>, cause: PageCause, subject: &SubjectName) -> Condition {
-    let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(cause.as_str()) };
+fn condition_about_subject(context: StepContext<'_>, cause: Cause, subject: &SubjectName) -> Condition {
+    let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(cause) };
     let is_silenced = find_subject(context, &topic).is_some_and(|subject| subject.is_held);
     Condition { is_silenced, ..Condition::new(topic, RuleSelector::new(cause, true).rule(context.settings)) }
 }
@@ -58,20 +58,20 @@ fn is_booting(context: StepContext<'_>) -> bool {
 fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
     let journal = warden.journal_fault.as_ref().map(|fault| match fault {
-        JournalFault::Damaged(_) => node_condition(context, PageCause::Journal),
+        JournalFault::Damaged(_) => node_condition(context, Cause::Journal),
         JournalFault::Stalled(pending_for) => {
             let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(saturating_millis(*pending_for)));
-            Condition { since: Some(since), is_start_known: true, ..node_condition(context, PageCause::JournalWaits) }
+            Condition { since: Some(since), is_start_known: true, ..node_condition(context, Cause::JournalWaits) }
         }
     });
 
     let blindness = warden.blindness.map(|blindness| {
-        let cause = if blindness == Blindness::NoUnitStates { PageCause::Other } else { PageCause::NoQuorum };
+        let cause = if blindness == Blindness::NoUnitStates { Cause::Other } else { Cause::NoQuorum };
         let readiness = if is_booting(context) { Readiness::NotYet } else { Readiness::AfterWait };
         Condition { readiness, ..node_condition(context, cause) }
     });
 
-    let mass_accusation = warden.is_mass_accused.then(|| node_condition(context, PageCause::MassAccusation));
+    let mass_accusation = warden.is_mass_accused.then(|| node_condition(context, Cause::MassAccusation));
     [journal, blindness, mass_accusation].into_iter().flatten().collect()
 }
 
@@ -85,7 +85,7 @@ fn still_stopped_condition(context: StepContext<'_>, subject: &SubjectFacts) -> 
     if !is_left_stopped(subject) {
         return None;
     }
-    Some(condition_about_subject(context, PageCause::StillStopped, &subject.name))
+    Some(condition_about_subject(context, Cause::StillStopped, &subject.name))
 }
 
 fn is_fleet_silent(context: StepContext<'_>, fleet: &FleetFacts) -> bool {
@@ -101,7 +101,7 @@ fn fleet_conditions(context: StepContext<'_>, fleet: &FleetFacts) -> Vec<Conditi
 
     let since = Some(context.now.at_boot_time(fleet.reported_at));
     let is_silenced = context.facts.warden.is_all_held;
-    vec![Condition { since, is_start_known: true, is_silenced, ..node_condition(context, PageCause::FleetProcess) }]
+    vec![Condition { since, is_start_known: true, is_silenced, ..node_condition(context, Cause::FleetProcess) }]
 }
 
 /// The condition for an alert of the fleet process. `None` if the alert is only about nodes that may be back soon.
@@ -121,7 +121,7 @@ fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option
         since: since_ms.map(moment),
         is_start_known: since_ms.is_some(),
         affected_items: parts,
-        ..node_condition(context, alert.cause)
+        ..node_condition(context, alert.cause.into())
     })
 }
 
@@ -130,7 +130,7 @@ fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option
 /// It does not page while a boot excuses it, or if a hold causes or covers it.
 fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Condition {
     let ListedProblem { topic, subject, key, is_error, .. } = listed;
-    let cause = topic.known_cause().unwrap_or(PageCause::Other);
+    let cause = topic.cause;
     let selector = RuleSelector {
         detail: key.as_deref(),
         is_error: *is_error,
@@ -166,7 +166,7 @@ fn find_subject<'a>(context: StepContext<'a>, topic: &Topic) -> Option<&'a Subje
 pub(in super::super) fn has_problem_ended(context: StepContext<'_>, topic: &Topic) -> bool {
     let node = context.facts.node;
     let subject = find_subject(context, topic);
-    let cause = topic.known_cause().unwrap_or(PageCause::Other);
+    let cause = topic.cause;
     // Only then does the absence of a problem from the list prove anything.
     let is_list_reliable = !node.is_starting && subject.is_none_or(|subject| subject.health == SubjectHealth::Works);
 
@@ -178,11 +178,7 @@ pub(in super::super) fn has_problem_ended(context: StepContext<'_>, topic: &Topi
         }
         EndEvidence::Checked => is_list_reliable && !node.unchecked_warnings.contains(topic),
         EndEvidence::Staffed => {
-            is_list_reliable
-                && node
-                    .listed_problems
-                    .iter()
-                    .all(|listed| listed.topic.known_cause() != Some(PageCause::PostsUnstaffed))
+            is_list_reliable && node.listed_problems.iter().all(|listed| listed.topic.cause != Cause::PostsUnstaffed)
         }
     }
 }
@@ -191,15 +187,15 @@ pub(in super::super) fn has_problem_ended(context: StepContext<'_>, topic: &Topi
 ///
 /// A stall does not show in the first hour of a run, or for a minute after a run or a boot.
 fn may_still_be_stalled(topic: &Topic, subject: &SubjectFacts) -> bool {
-    topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_job_in_doubt()
+    topic.cause == Cause::Stalled && topic.reason.is_none() && subject.runs.is_job_in_doubt()
 }
 
 /// Whether the subject has recovered from the outage that paged with `cause`. After a page about a runbook, that
 /// runbook must also need no more attention.
-fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
+fn works_again(subject: &SubjectFacts, cause: Cause) -> bool {
     let is_runbook_unresolved = match cause {
-        PageCause::RunbookUndoFailed => subject.is_held,
-        PageCause::RunbookApproval | PageCause::RunbookFailed => subject.needs_runbook,
+        Cause::RunbookUndoFailed => subject.is_held,
+        Cause::RunbookApproval | Cause::RunbookFailed => subject.needs_runbook,
         _ => false,
     };
     !is_runbook_unresolved
@@ -209,27 +205,28 @@ fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
 
 /// Whether the warden's facts prove that the problem with this `cause` is over. It is false while the warden cannot
 /// tell, as just after its start.
-fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
+fn is_ruled_out_by_warden(context: StepContext<'_>, cause: Cause, subject: Option<&SubjectFacts>) -> bool {
     let warden = context.facts.warden;
     match cause {
-        PageCause::Journal | PageCause::JournalWaits => {
+        Cause::Journal | Cause::JournalWaits => {
             warden.journal_fault.is_none() && warden.blindness != Some(Blindness::Starting)
         }
-        PageCause::MassAccusation | PageCause::MutualAccusation => warden.blindness.is_none() && !warden.is_in_grace,
-        PageCause::Dissent => {
+        Cause::MassAccusation | Cause::MutualAccusation => warden.blindness.is_none() && !warden.is_in_grace,
+        Cause::Dissent => {
             warden.blindness.is_none()
                 && !warden.is_in_grace
                 && subject.is_none_or(|agent| agent.vote == Some(VoteStatus::Counts))
         }
         // A unit's state is unknown for a moment whenever systemd reloads.
-        PageCause::StillStopped => subject.is_none_or(|subject| {
+        Cause::StillStopped => subject.is_none_or(|subject| {
             subject.is_held || !matches!(subject.health, SubjectHealth::Unseen | SubjectHealth::Unproven)
         }),
         // The remaining causes are the fleet's. The fleet process must report that it has cleared them.
         _ => {
             let Some(fleet) = &warden.fleet else { return true };
             let Some(cleared) = &fleet.cleared else { return false };
-            !is_fleet_silent(context, fleet) && (cause == PageCause::FleetProcess || cleared.contains(&cause))
+            !is_fleet_silent(context, fleet)
+                && (cause == Cause::FleetProcess || cleared.iter().any(|cleared| cause == (*cleared).into()))
         }
     }
 }

@@ -1,17 +1,16 @@
 //! The conditions of one subject. Their causes say why it is still down, and all belong to one group.
 
 use super::super::notice::Topic;
-use super::super::rules::{MAX_DISAGREEMENT, RuleSelector};
-use super::super::time::Moment;
+use super::super::rules::RuleSelector;
 use super::{Condition, Readiness, RepairState, StepContext};
 use std::time::Duration;
+use zeta_bft_causes::{Cause, MAX_DISAGREEMENT};
 use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, Reason};
 use zeta_bft_core::protocol::meaning::VerdictMeaning;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
     Fault, NextAction, PlannedRepair, RepairObstacle, Restraint, Setback, SetbackKind, SubjectFacts, SubjectHealth,
     UndoResult, VoteStatus,
@@ -32,15 +31,10 @@ const NOTES_LAG: Duration = Duration::from_secs(5);
 
 /// Finds the conditions of one subject, in order of preference.
 ///
-/// Setbacks of its repair come first, newest first. If the outage has lasted too long (`is_overdue`), the first of the
+/// Setbacks of its repair come first, newest first. If the outage is overdue, the first of the
 /// other conditions is due at once.
-pub(in super::super) fn subject_conditions(
-    context: StepContext<'_>,
-    subject: &SubjectFacts,
-    outage_start: Option<Moment>,
-    is_overdue: bool,
-) -> Vec<Condition> {
-    let outage_age = outage_start.map_or(Duration::ZERO, |outage_start| context.now.since(outage_start));
+pub(in super::super) fn subject_conditions(context: StepContext<'_>, subject: &SubjectFacts) -> Vec<Condition> {
+    let outage_age = context.spell_start(subject).map_or(Duration::ZERO, |start| context.now.since(start));
     let finder = ConditionFinder { context, subject, outage_age };
     let mut conditions: Vec<_> = finder
         .vote_condition()
@@ -53,7 +47,7 @@ pub(in super::super) fn subject_conditions(
     if subject.planned_repair.as_ref().is_some_and(PlannedRepair::is_known_fix) {
         conditions.iter_mut().for_each(|condition| condition.readiness = Readiness::NotYet);
     }
-    if is_overdue {
+    if context.is_overdue(subject) {
         if conditions.is_empty() {
             conditions.push(finder.still_down_condition());
         }
@@ -74,7 +68,7 @@ struct ConditionFinder<'a> {
 impl ConditionFinder<'_> {
     /// Builds a condition about this subject, with the paging rule for `cause` and `reason` and the state of its
     /// repair.
-    fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
+    fn condition(&self, cause: Cause, reason: Option<Reason>) -> Condition {
         let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
         // A new persona's login is as urgent as its CLI.
         let is_first_login = reason == Some(Reason::Auth) && self.subject.fault.is_some_and(Fault::is_first_login);
@@ -87,7 +81,7 @@ impl ConditionFinder<'_> {
         }
 
         let subject = Some(self.subject.name.to_string());
-        let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
+        let topic = Topic { cause, subject, reason: reason.map(|reason| reason.to_string()) };
         Condition {
             needs_person: self.subject.needs_person(),
             repair: match &self.subject.next_action {
@@ -101,28 +95,28 @@ impl ConditionFinder<'_> {
     }
 
     /// Whether a persona's page takes its next step from the wrapper's notes, and so must not go out at once.
-    fn needs_wrapper_notes(&self, cause: PageCause, reason: Option<Reason>) -> bool {
+    fn needs_wrapper_notes(&self, cause: Cause, reason: Option<Reason>) -> bool {
         match cause {
-            PageCause::Failing => self.subject.fault.is_some_and(|fault| fault.class == Some(FaultClass::Broken)),
-            PageCause::Environment => reason == Some(Reason::Setup),
+            Cause::Failing => self.subject.fault.is_some_and(|fault| fault.class == Some(FaultClass::Broken)),
+            Cause::Environment => reason == Some(Reason::Setup),
             _ => false,
         }
     }
 
-    fn condition_without_reason(&self, cause: PageCause) -> Condition {
+    fn condition_without_reason(&self, cause: Cause) -> Condition {
         self.condition(cause, None)
     }
 
     /// The condition that reports one setback of a repair, such as a failed runbook. Each setback pages only once.
     fn setback_condition(&self, setback: &Setback) -> Option<Condition> {
         let cause = match &setback.kind {
-            SetbackKind::PageStep => PageCause::LadderPage,
-            SetbackKind::Stopped => PageCause::LeftStopped,
-            SetbackKind::Copied { .. } => PageCause::CopiedAside,
-            SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => PageCause::RunbookUndoFailed,
+            SetbackKind::PageStep => Cause::LadderPage,
+            SetbackKind::Stopped => Cause::LeftStopped,
+            SetbackKind::Copied { .. } => Cause::CopiedAside,
+            SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => Cause::RunbookUndoFailed,
             // Another repair may still help.
             SetbackKind::RunbookFailed { .. } if self.subject.next_action.is_repairing() => return None,
-            SetbackKind::RunbookFailed { .. } => PageCause::RunbookFailed,
+            SetbackKind::RunbookFailed { .. } => Cause::RunbookFailed,
         };
         Some(Condition {
             request: Some(format!("{cause} {}", setback.serial)),
@@ -134,9 +128,9 @@ impl ConditionFinder<'_> {
     /// The condition of an agent whose vote does not count.
     fn vote_condition(&self) -> Option<Condition> {
         let (cause, request) = match self.subject.vote? {
-            VoteStatus::Quarantined => (PageCause::Equivocation, Some(PageCause::Equivocation.to_string())),
+            VoteStatus::Quarantined => (Cause::Equivocation, Some(Cause::Equivocation.to_string())),
             VoteStatus::Missing if !matches!(self.subject.health, SubjectHealth::Stopped { .. }) => {
-                (PageCause::NoVote, None)
+                (Cause::NoVote, None)
             }
             VoteStatus::Missing | VoteStatus::Counts => return None,
         };
@@ -165,21 +159,21 @@ impl ConditionFinder<'_> {
             // Dissent pages as a warning about the dissenting agent instead.
             NextAction::Votes { .. } if subject.has_dissent() => None,
             NextAction::Votes { delay, .. } => {
-                let mut condition = self.condition_without_reason(PageCause::NoQuorum);
+                let mut condition = self.condition_without_reason(Cause::NoQuorum);
                 condition.rule.wait += *delay;
                 Some(condition)
             }
             NextAction::Unconfirmed if subject.health.is_up() => {
-                Some(self.condition_without_reason(PageCause::Unconfirmed))
+                Some(self.condition_without_reason(Cause::Unconfirmed))
             }
             // A subject that is not up pages for being down instead.
             NextAction::Unconfirmed => None,
             NextAction::Slot { .. } => {
                 let is_certificate_renewal = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
                 Some(self.condition_without_reason(if is_certificate_renewal {
-                    PageCause::FleetCertificate
+                    Cause::FleetCertificate
                 } else {
-                    PageCause::FleetWait
+                    Cause::FleetWait
                 }))
             }
             // A restart of the warden changes the episode that the operator must name.
@@ -188,10 +182,10 @@ impl ConditionFinder<'_> {
                     "approve {} {} {}",
                     self.context.facts.warden.instance.0, subject.operator_order_count, step.0
                 );
-                Some(Condition { request: Some(request), ..self.condition_without_reason(PageCause::ApprovalWanted) })
+                Some(Condition { request: Some(request), ..self.condition_without_reason(Cause::ApprovalWanted) })
             }
             NextAction::RunbookApproval { names, .. } => {
-                let mut condition = self.condition_without_reason(PageCause::RunbookApproval);
+                let mut condition = self.condition_without_reason(Cause::RunbookApproval);
                 condition.request = Some(format!("approve {}", names.join(" ")));
                 if subject.kind == SubjectKind::K3s {
                     condition.rule.wait = self.context.cap_wait(WARNING_LAG);
@@ -217,7 +211,7 @@ impl ConditionFinder<'_> {
 
         let awaits_systemd =
             subject.restarts.is_some() && self.outage_age < self.context.cap_wait(AUTO_RESTART_CONFIRMED);
-        let cause = if paused_by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
+        let cause = if paused_by == HeldBy::Budget { Cause::BudgetSpent } else { Cause::LadderSpent };
         let readiness = Readiness::due_if(has_fault && !awaits_systemd);
         Some(Condition { readiness, is_answered_by_order: true, ..self.condition_without_reason(cause) })
     }
@@ -229,34 +223,34 @@ impl ConditionFinder<'_> {
             // While the cause appears or changes, the agents disagree for a moment.
             RepairObstacle::Environment { reason, .. } => {
                 let reason = reason.or(self.blocking_reason());
-                let mut condition = self.condition(PageCause::Environment, reason);
+                let mut condition = self.condition(Cause::Environment, reason);
                 if reason.is_none() {
                     condition.rule.wait = self.context.cap_wait(MAX_DISAGREEMENT);
                 }
                 return Some(condition);
             }
-            RepairObstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
+            RepairObstacle::NoStep(reason) => return Some(self.condition(Cause::WantsHuman, Some(*reason))),
             // k3s's fault table may ask for a person at once.
             RepairObstacle::LeftDown { .. } => {
                 let is_k3s = self.subject.kind == SubjectKind::K3s;
                 let fault = self.subject.fault.filter(|fault| is_k3s && fault.reason.calls_human())?;
-                return Some(self.condition(PageCause::WantsHuman, Some(fault.reason)));
+                return Some(self.condition(Cause::WantsHuman, Some(fault.reason)));
             }
             // systemd restarts an agent, and one that stays down has no vote.
-            RepairObstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
+            RepairObstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => Cause::Failing,
             RepairObstacle::Restrained { restraint, .. } => match restraint {
                 Restraint::SlowStart { .. } | Restraint::AnswersWithError | Restraint::DeadOrBusy { .. } => {
                     return None;
                 }
-                _ => PageCause::WantsHuman,
+                _ => Cause::WantsHuman,
             },
-            RepairObstacle::StoppedByStep(ActionKind::CopyAside) => PageCause::CopiedAside,
-            RepairObstacle::StoppedByStep(_) => PageCause::LeftStopped,
-            RepairObstacle::NoExecutor(_) => PageCause::NotAsked,
-            RepairObstacle::Aborted => PageCause::Aborted,
-            RepairObstacle::Unheard => PageCause::Unheard,
-            RepairObstacle::ConnectionRefused | RepairObstacle::KeptFromAnswering(_) => PageCause::KeptFromAnswering,
-            RepairObstacle::CpuTimeUnknown => PageCause::CpuTimeUnknown,
+            RepairObstacle::StoppedByStep(ActionKind::CopyAside) => Cause::CopiedAside,
+            RepairObstacle::StoppedByStep(_) => Cause::LeftStopped,
+            RepairObstacle::NoExecutor(_) => Cause::NotAsked,
+            RepairObstacle::Aborted => Cause::Aborted,
+            RepairObstacle::Unheard => Cause::Unheard,
+            RepairObstacle::ConnectionRefused | RepairObstacle::KeptFromAnswering(_) => Cause::KeptFromAnswering,
+            RepairObstacle::CpuTimeUnknown => Cause::CpuTimeUnknown,
             RepairObstacle::ObserveMode { .. }
             | RepairObstacle::Hold
             | RepairObstacle::FleetHold
@@ -286,7 +280,7 @@ impl ConditionFinder<'_> {
 
         // The restart of a k3s that is broken for an unknown reason is only a guess.
         if subject.fault.is_some_and(|fault| fault.meaning(&subject.kind) == VerdictMeaning::Unexplained) {
-            return Some(self.condition(PageCause::WantsHuman, Some(Reason::WantsHuman)));
+            return Some(self.condition(Cause::WantsHuman, Some(Reason::WantsHuman)));
         }
 
         let crash_loop = subject.restarts.filter(|restarts| restarts.is_crash_loop)?;
@@ -295,7 +289,7 @@ impl ConditionFinder<'_> {
         // The result of a running step is seconds away, and would need a second page.
         Some(Condition {
             readiness: Readiness::due_if(has_lasted && !subject.next_action.is_repairing()),
-            ..self.condition_without_reason(PageCause::CrashLoop)
+            ..self.condition_without_reason(Cause::CrashLoop)
         })
     }
 
@@ -303,7 +297,7 @@ impl ConditionFinder<'_> {
     /// quorum reports on it.
     fn still_down_condition(&self) -> Condition {
         let reason = self.blocking_reason();
-        let cause = if reason.is_some() { PageCause::Environment } else { PageCause::StillDown };
+        let cause = if reason.is_some() { Cause::Environment } else { Cause::StillDown };
 
         // An exit with status 0 is not a fault. Without a request, the open page of an earlier fault would hide it.
         let needs_start = self.subject.kind == SubjectKind::K3s

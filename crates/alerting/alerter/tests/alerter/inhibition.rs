@@ -85,7 +85,7 @@ fn a_full_disks_page_stands_for_nothing_on_another_file_system() {
         bench.list([var_tmp()]).run(20).list([var_tmp(), other.clone()]).run(60).list([other.clone()]).run(20);
 
         let sent = Vec::from_iter(bench.sent.iter().map(|it| it.split_once(' ').unwrap().1));
-        assert_eq!(sent, ["disk_full", &other.topic.cause, "end of disk_full"]);
+        assert_eq!(sent, ["disk_full", other.topic.cause.as_str(), "end of disk_full"]);
     }
 
     for (subject, second) in [("otto", 35), ("k3s", 20)] {

@@ -11,21 +11,22 @@ mod timing;
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{
-    Alerter, AlerterFacts, AlerterMemory, AlerterSettings, BadSpells, ClockReading, DiskDependencies, DuePage,
-    ErrorDigest, ListedProblem, NodeFacts, Notice, OpenAlert, Topic,
+    Alerter, AlerterFacts, AlerterMemory, AlerterSettings, DiskDependencies, DuePage, ErrorDigest, ListedProblem,
+    NodeFacts, Notice, OpenAlert, Topic,
 };
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
 use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome};
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
     self as core, AutoRestarts, Blindness, Fault, FleetFacts, JournalFault, NextAction, Outage, RepairObstacle,
     RetryOutlook, RunHistory, Setback, SetbackKind, SubjectFacts, SubjectHealth, VoteStatus,
 };
-use zeta_bft_core::protocol::warden::gate::{FleetAlert, NodeAbsence};
+use zeta_bft_core::protocol::warden::gate::{FleetAlert, FleetCause, NodeAbsence};
+use zeta_bft_outages::{BadSpells, ClockReading, OutageLog, OutageRecord};
 
 const HOUR: u64 = 3600;
 const EXIT_1: &str = "CRASH exited code 1";
@@ -38,6 +39,7 @@ const NOTHING: [&str; 0] = [];
 struct Bench {
     settings: AlerterSettings,
     alerter: Alerter,
+    outages: OutageLog,
     warden: core::WardenFacts,
     node: NodeFacts,
     second: u64,
@@ -97,7 +99,7 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem 
     let key = key.map(str::to_owned);
     ListedProblem {
         topic: Topic {
-            cause: cause.into(),
+            cause: Cause::from_word(cause).unwrap(),
             subject: subject.clone().filter(|_| !is_node_warning),
             reason: key.clone(),
         },
@@ -132,6 +134,7 @@ impl Bench {
         Self {
             settings: settings(),
             alerter: Alerter::new(settings(), at(0)),
+            outages: OutageLog::resume(Default::default(), settings().timing, at(0).boot),
             warden: core::WardenFacts { subjects, ..core::WardenFacts::default() },
             node: NodeFacts { disks: Some(one_disk()), ..NodeFacts::default() },
             second: 0,
@@ -145,7 +148,11 @@ impl Bench {
     fn run(&mut self, seconds: u64) -> &mut Self {
         for second in self.second..self.second + seconds {
             self.warden.fleet.iter_mut().for_each(|fleet| fleet.reported_at = at(second).boot);
-            for notice in self.alerter.step(at(second), AlerterFacts { warden: &self.warden, node: &self.node }) {
+            self.outages.observe(at(second), &self.warden);
+            let downtimes = &self.outages.downtimes();
+            for notice in
+                self.alerter.step(at(second), AlerterFacts { warden: &self.warden, downtimes, node: &self.node })
+            {
                 let text = self.receive(notice, second);
                 self.sent.push(format!("{second} {text}"));
             }
@@ -159,14 +166,14 @@ impl Bench {
             Notice::Page(page) => {
                 self.open.retain(|(open, _)| open.topic != page.topic);
                 self.open.push((page.clone(), second));
-                page.topic.cause
+                page.topic.cause.to_string()
             }
             Notice::Diagnosis(_) => "diagnosis".to_owned(),
             Notice::Resolved { topics, spells, ended_ms } => {
                 self.ended_ms = ended_ms;
                 self.resolved_spells = spells;
                 self.open.retain(|(open, _)| !topics.contains(&open.topic));
-                format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause)).join(" and "))
+                format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause.as_str())).join(" and "))
             }
         }
     }
@@ -215,6 +222,9 @@ impl Bench {
     fn reboot(&mut self) -> &mut Self {
         let mut memory = self.alerter.memory();
         memory.restart_page_delays();
+        let mut record = self.outages.record().clone();
+        record.restart_waits();
+        self.outages = OutageLog::resume(record, self.settings.timing, at(self.second).boot);
         self.list([]).resume(&memory)
     }
 
@@ -222,11 +232,13 @@ impl Bench {
     fn resume(&mut self, memory: &AlerterMemory) -> &mut Self {
         let now = at(self.second);
         let memory = serde_json::from_value(serde_json::json!(memory)).unwrap();
+        let record: OutageRecord = serde_json::from_value(serde_json::json!(self.outages.record())).unwrap();
+        self.outages = OutageLog::resume(record, self.settings.timing, now.boot);
         let saved = |(page, second): &(DuePage, u64)| OpenAlert {
             topic: page.topic.clone(),
             severity: page.severity,
             paged_ms: second * 1000,
-            since_ms: Some(page.since_ms),
+            since_ms: Some(page.span.since_ms),
             is_outage: true,
             needs_person: page.needs_person,
             diagnosis: self.node.diagnoses.get(&page.topic).copied(),
@@ -243,7 +255,7 @@ impl Bench {
     }
 
     fn last_since(&self) -> u64 {
-        self.open.last().unwrap().0.since_ms / 1000
+        self.open.last().unwrap().0.span.since_ms / 1000
     }
 
     fn reads_line(&mut self, digest: u64) -> &mut Self {
@@ -264,7 +276,7 @@ impl Bench {
             count,
         };
         let absences = nodes.iter().map(absence).collect();
-        let alert = FleetAlert { cause: PageCause::FleetStale, text: String::new(), since_ms: None, absences };
+        let alert = FleetAlert { cause: FleetCause::Stale, text: String::new(), since_ms: None, absences };
 
         let (alerts, cleared) = if nodes.is_empty() { (vec![], vec![alert.cause]) } else { (vec![alert], vec![]) };
         self.warden.fleet = Some(FleetFacts { alerts, cleared: Some(cleared), ..FleetFacts::default() });

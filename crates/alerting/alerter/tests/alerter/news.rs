@@ -112,7 +112,10 @@ fn a_personas_other_error_line_is_news_after_a_recovery_or_about_its_settings() 
     let cases = [(Reason::Auth, 0, 2, 1), (Reason::Auth, 5, 2, 2), (Reason::Setup, 0, 2, 2), (Reason::Setup, 5, 1, 1)];
     for (reason, worked, line, pages) in cases {
         let mut bench = Bench::new();
-        bench.is_blocked("otto", reason).run(6).reads_line_of("otto", 1).recovers("otto").run(worked);
+        bench.is_blocked("otto", reason).run(6).reads_line_of("otto", 1);
+        if worked > 0 {
+            bench.recovers("otto").run(worked);
+        }
         bench.is_blocked("otto", reason).reads_line_of("otto", line).reads_line_of("otto", line);
         assert_eq!(bench.sent.len(), pages, "{reason}, {worked} s, line {line}");
     }

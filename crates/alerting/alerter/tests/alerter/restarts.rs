@@ -62,11 +62,11 @@ fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts
     bench.with("db", unseen).run(100).restart_warden().run(100).restart_warden().run(70);
 
     bench.fails("db", EXIT_1, lacks_voters.clone()).with("db", |db| db.outage.as_mut().unwrap().since_ms = 270_000);
-    assert_eq!(bench.run(1).alerter.problem_starts().outages["db"], 270_000);
+    assert_eq!(bench.run(1).outages.downtimes()["db"].span.unwrap().since_ms, 270_000);
 
     bench.restart_warden().with("db", unseen).run(1).fails("db", EXIT_1, lacks_voters).run(29);
     let (page, second) = bench.open.iter().find(|(page, _)| page.topic.subject.is_some()).unwrap();
-    assert_eq!((page.since_ms, *second), (270_000, 300), "the page's wait goes on");
+    assert_eq!((page.span.since_ms, *second), (270_000, 300), "the page's wait goes on");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_crash_that_has_not_paged_keeps_its_start_while_the_next_warden_waits_for_it
     bench.run(50).fails("db", EXIT_1, NextAction::Step).run(100).restart_warden();
     bench.warden.blindness = Some(Blindness::Starting);
     bench.with("db", |db| db.health = SubjectHealth::Unseen).run(2).fails("db", EXIT_1, NextAction::Step).run(2);
-    assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
+    assert_eq!(bench.outages.downtimes()["db"].span.unwrap().since_ms, 50_000);
 }
 
 #[test]
@@ -83,10 +83,13 @@ fn a_problem_of_the_node_keeps_its_start_across_a_restart_until_it_is_over() {
     let stopped = [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
     let mut bench = Bench::new();
     bench.run(50).list(stopped).run(200).restart_warden().run(5);
-    assert_eq!(bench.alerter.problem_starts().problems, [(Topic::for_node("executor_down"), 50_000)].into());
+    assert_eq!(
+        bench.alerter.page_state().problem_starts,
+        [(Topic::for_node(zeta_bft_causes::Cause::ExecutorDown), 50_000)].into()
+    );
 
     bench.list([]).run(1);
-    assert_eq!((bench.open.len(), bench.alerter.problem_starts().problems.len()), (1, 0));
+    assert_eq!((bench.open.len(), bench.alerter.page_state().problem_starts.len()), (1, 0));
 }
 
 #[test]
@@ -98,7 +101,7 @@ fn a_stop_keeps_its_start_across_a_restart() {
         .run(100)
         .restart_warden()
         .run(5);
-    assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
+    assert_eq!(Vec::from_iter(bench.alerter.page_state().problem_starts.into_values()), [50_000]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ impl Bench {
     }
 
     fn earlier(&self) -> Option<BadSpells> {
-        self.open.last().unwrap().0.earlier_spells
+        self.open.last().unwrap().0.span.earlier_spells
     }
 }
 
@@ -35,7 +35,7 @@ fn a_service_that_fails_for_45_s_of_every_minute_gets_one_page_with_its_cause() 
     let (page, second) = &bench.open[0];
     assert_eq!(bench.sent, [format!("{second} still_down")]);
     assert!(page.needs_person);
-    assert_eq!(page.earlier_spells, seconds(0, second / 60 * 45));
+    assert_eq!(page.span.earlier_spells, seconds(0, second / 60 * 45));
 }
 
 #[test]
@@ -65,7 +65,8 @@ fn the_resolved_notice_adds_up_the_spells_across_a_restart_and_the_next_outage_h
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5);
     bench.fails("db", EXIT_1, GIVEN_UP).run(50).restart_warden().run(50).recovers("db").run(300);
-    assert_eq!(bench.resolved_spells, seconds(0, 200));
+    // The second in which the warden restarts is neither up nor down.
+    assert_eq!(bench.resolved_spells, seconds(0, 199));
 
     bench.fails("db", EXIT_1, GIVEN_UP).run(30);
     assert_eq!(bench.earlier(), None);
@@ -88,7 +89,10 @@ fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_runni
 #[test]
 fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
     let mut bench = Bench::new();
-    let open_page = |bench: &mut Bench| bench.alerter.problem_starts().open_pages.remove("db");
+    let open_page = |bench: &mut Bench| {
+        let from_ms = bench.alerter.page_state().open_outages.remove("db")?;
+        Some(bench.outages.downtimes()["db"].ended_since(from_ms).map(|(spells, _)| spells))
+    };
     assert_eq!(
         open_page(bench.fails("db", EXIT_1, NextAction::Step).run(5).recovers("db").run(700)),
         None,
@@ -109,7 +113,7 @@ fn an_outage_from_before_the_warden_is_only_noticed_unless_systemd_dates_it() {
         if let Some(since_ms) = dated_ms {
             bench.with("db", |db| db.outage = db.outage.map(|it| Outage { since_ms, is_only_noticed: false, ..it }));
         }
-        let start = |bench: &Bench| (bench.last_since(), bench.open[0].0.is_only_noticed);
+        let start = |bench: &Bench| (bench.last_since(), bench.open[0].0.span.is_only_noticed);
 
         assert_eq!(start(bench.run(300)), expected);
         assert_eq!(start(bench.restart_warden().run(HOUR)), expected, "a reminder from another warden");
@@ -124,11 +128,11 @@ fn a_listed_problem_has_the_start_and_the_end_that_its_source_knows() {
 
     let mut bench = Bench::new();
     bench.run(600).list([failed.clone()]).run(100);
-    assert_eq!((bench.last_since(), bench.open[0].0.is_only_noticed), (0, false));
+    assert_eq!((bench.last_since(), bench.open[0].0.span.is_only_noticed), (0, false));
 
     bench.list([runs_again.clone()]).run(100).list([failed]).run(100).list([runs_again]).run(300).list([]).run(20);
     assert_eq!(bench.ended_ms, 900_000);
 
     bench.list([listed("disk_low", None, Some("/srv"))]).run(100);
-    assert!(bench.open[0].0.is_only_noticed);
+    assert!(bench.open[0].0.span.is_only_noticed);
 }

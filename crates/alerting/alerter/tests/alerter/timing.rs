@@ -80,7 +80,7 @@ fn ticks_that_keep_being_cut_short_are_a_warning() {
         bench.is_blocked("otto", reason).run(300);
 
         assert_eq!(bench.sent, ["240 environment"]);
-        assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Warning);
+        assert_eq!(bench.open[0].0.severity, zeta_bft_causes::PageSeverity::Warning);
     }
 }
 
@@ -91,7 +91,7 @@ fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one(
     assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
 
     let (page, _) = &bench.open[0];
-    assert_eq!((page.severity, page.needs_person), (zeta_bft_alerter::PageSeverity::Warning, false));
+    assert_eq!((page.severity, page.needs_person), (zeta_bft_causes::PageSeverity::Warning, false));
 }
 
 #[test]
@@ -99,10 +99,10 @@ fn a_missing_login_is_the_same_warning_until_the_persona_has_worked_once() {
     let mut bench = Bench::new();
     bench.fails("otto", "ENVIRONMENT auth first", blocked(Reason::Auth).1).run(25 * HOUR);
     assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
-    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Warning);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_causes::PageSeverity::Warning);
 
     bench.recovers("otto").run(HOUR).is_blocked("otto", Reason::Auth).run(1);
-    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Critical);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_causes::PageSeverity::Critical);
 }
 
 #[test]
@@ -132,13 +132,13 @@ fn a_flapping_fault_pages_five_times_and_then_hourly_but_another_fault_is_resolv
 }
 
 #[test]
-fn an_alert_stays_open_through_a_hold_and_a_stop_and_keeps_its_start() {
+fn an_alert_stays_open_through_a_stop_and_the_next_failure_has_its_own_start() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, RETRYING).run(10);
     let stopped = SubjectHealth::Stopped { is_own_stop: false };
     bench.with("db", |db| (db.health, db.outage, db.next_action) = (stopped, None, NextAction::Nothing)).run(2 * HOUR);
     bench.fails("db", EXIT_1, RETRYING).run(1);
-    assert_eq!((bench.last_since(), bench.sent.len()), (0, 2));
+    assert_eq!((bench.last_since(), bench.sent.len()), (10 + 2 * HOUR, 2));
 }
 
 #[test]
@@ -218,17 +218,15 @@ fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
 
 #[test]
 fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
-    let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, NextAction::Step).run(1000).recovers("db").run(100);
-    bench
-        .fails("db", EXIT_1, NextAction::Step)
-        .run(15)
-        .recovers("db")
-        .run(85)
-        .fails("db", EXIT_2, NextAction::Step)
-        .run(100);
-    bench.recovers("db").run(20);
-    assert_eq!(bench.sent, ["300 still_down", "1010 end of still_down", "1290 still_down", "1310 end of still_down"]);
+    for (fault, later_notices) in [(EXIT_1, &["1290 still_down", "1310 end of still_down"][..]), (EXIT_2, &[])] {
+        let mut bench = Bench::new();
+        bench.fails("db", EXIT_1, NextAction::Step).run(1000).recovers("db").run(100);
+        bench.fails("db", EXIT_1, NextAction::Step).run(15).recovers("db").run(85);
+        bench.fails("db", fault, NextAction::Step).run(100).recovers("db").run(20);
+
+        assert_eq!(bench.sent[..2], ["300 still_down", "1010 end of still_down"]);
+        assert_eq!(bench.sent[2..], *later_notices, "{fault}");
+    }
 }
 
 #[test]
@@ -245,7 +243,7 @@ fn a_failed_job_works_again_only_after_a_good_run() {
     // A reboot, and then a failure that is reset.
     bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
     bench.with("db", run(1, Activity::Failed, false)).with("db", run(1, Activity::Active, false)).run(100);
-    assert_eq!(Vec::from_iter(bench.alerter.problem_starts().problems.into_values()), [0]);
+    assert_eq!(bench.outages.downtimes()["db"].span.unwrap().since_ms, 0);
 
     bench.with("db", run(2, Activity::Active, true)).run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);

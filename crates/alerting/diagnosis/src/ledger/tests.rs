@@ -1,9 +1,10 @@
 use super::*;
 use crate::summary::{self, DiagnosisSummary};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
 use zeta_bft_published::opinion::Diagnosis;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 /// Personas and their vendors.
 const COMMITTEE: [(&str, &str); 5] = [("a1", "a"), ("a2", "a"), ("b1", "b"), ("c1", "c"), ("d1", "d")];
@@ -50,7 +51,15 @@ impl World {
             reason: reason.into(),
             ..VerdictView::default()
         });
-        self.node.view.subjects.iter_mut().find(|subject| subject.name == name).unwrap().verdicts = verdicts.into();
+        let subject = self.node.view.subjects.iter_mut().find(|subject| subject.name == name).unwrap();
+        subject.verdicts = verdicts.into();
+        subject.health_reason = Some(reason.into());
+        let health = match class {
+            None => "ok",
+            Some("ENVIRONMENT") => "blocked",
+            Some(_) => "failing",
+        };
+        subject.health = Some(health.into());
     }
 
     /// Runs one step, and then restarts the warden.
@@ -68,7 +77,11 @@ impl World {
     }
 
     fn page(&mut self, cause: &str, subject: &str) {
-        let page = Topic { cause: cause.into(), subject: Some(subject.into()), reason: None };
+        let page = Topic {
+            cause: zeta_bft_causes::Cause::from_word(cause).unwrap(),
+            subject: Some(subject.into()),
+            reason: None,
+        };
         self.step(|ledger, context| ledger.on_page_raised(page, context));
     }
 
@@ -170,9 +183,9 @@ fn failing_workloads_take_turns_and_failed_sandboxes_get_none() {
     let mut world = World::new();
     for key in ["sandboxes", "web", "db"] {
         let key = Some(key.to_owned());
-        let problem = Problem::new(ProblemKind::Workload, Severity::Warning, "", "").with_subject("k3s");
+        let problem = Problem::new(Cause::Workload, Severity::Warning, "", "").with_subject("k3s");
         world.node.problems.push(Problem { key: key.clone(), ..problem });
-        let page = Topic { cause: "workload".into(), subject: None, reason: key };
+        let page = Topic { cause: Cause::Workload, subject: None, reason: key };
         world.step(|ledger, context| ledger.on_page_raised(page, context));
     }
 

@@ -41,7 +41,7 @@ impl Notice {
     fn multiline_text(&self, start: &str, text: &PageText) -> String {
         let layout = PageLayout {
             headline_prefix: start,
-            cause: self.topic.known_cause(),
+            cause: self.topic.cause.page_row().map(|_| self.topic.cause),
             is_reminder: self.is_reminder,
             // Discord and Telegram get a code block.
             makes_links: matches!(self.destination, Destination::Ntfy | Destination::Slack),

@@ -8,9 +8,10 @@ use super::sent::SentAlerts;
 use crate::notice::{Ack, PageMessage, Topic, short_name};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_alerter::ListedProblem;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
 /// The longest acknowledgement, in seconds.
@@ -70,8 +71,8 @@ fn page_names<'a>(topic: &'a Topic, listed: &'a [ListedProblem]) -> impl Iterato
     // The reason of `eviction_near` begins with a mount point.
     let first_word = topic.reason.as_deref().and_then(|reason| reason.split(' ').next());
 
-    let all = problem_names.chain(&topic.subject).chain(&topic.reason).chain([&topic.cause]);
-    all.map(String::as_str).chain(first_word)
+    let all = problem_names.chain(&topic.subject).chain(&topic.reason);
+    all.map(String::as_str).chain([topic.cause.as_str()]).chain(first_word)
 }
 
 /// The acknowledgements that are in force, as notices for the problem list.
@@ -86,8 +87,7 @@ pub(super) fn ack_problems(sent: &SentAlerts, now_ms: u64) -> Vec<Problem> {
             format!("the page about {name} is acknowledged by {} until {until}{reason}", HoldOwner::decode(ack.uid));
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
-        let problem =
-            Problem::new(ProblemKind::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));
+        let problem = Problem::new(Cause::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));
         Problem { subject: page.topic.subject.clone(), key: Some(name.to_owned()), ..problem }
     };
     acknowledged.collect::<BTreeMap<_, _>>().into_iter().map(problem).collect()

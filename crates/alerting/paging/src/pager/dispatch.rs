@@ -10,9 +10,13 @@ use super::sent::SentAlerts;
 use crate::courier::PageRoutes;
 use crate::destination::Destination;
 use crate::notice::{PageMessage, Topic};
-use zeta_bft_alerter::{BadSpells, ClockReading, DuePage, PageSeverity, PageTrigger};
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_alerter::rules::RuleSelector;
+use zeta_bft_alerter::{DuePage, PageTrigger};
+use zeta_bft_causes::EndEvidence;
+use zeta_bft_causes::{Cause, PageSeverity};
+use zeta_bft_outages::{BadSpells, ClockReading};
 use zeta_bft_status::page_text::PageText;
+use zeta_bft_status::problems::Problem;
 
 /// After this many pages with news on one topic, further ones only change the text of the last alert.
 const MAX_REPLACED: usize = 16;
@@ -40,15 +44,10 @@ impl NoticeDispatcher<'_> {
             .filter(|open| page.trigger == PageTrigger::Repeat && open.replaced == replaced);
         let is_reminder = repeated_page.is_some();
 
-        // If a new outage begins before the previous one's page is resolved, its first page comes as a repeat. The
-        // start time tells the two apart, so that the old acknowledgement does not hide the new outage.
-        let start_ms = page.earlier_spells.map_or(page.since_ms, |spells| spells.since_ms);
         // A change of `needs_person` ends no acknowledgement, because it flaps after a boot until the agents vote.
         let may_keep_ack = |open: &&PageMessage| {
             let is_worse = open.is_warning && !is_warning;
-            page.trigger == PageTrigger::Repeat
-                && !is_worse
-                && open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms)
+            page.trigger == PageTrigger::Repeat && !is_worse && !page.has_other_cause
         };
         let unchanged_page = self.sent.find_open(&page.topic).filter(may_keep_ack);
         let ack = unchanged_page.and_then(|open| open.active_ack(now_ms)).cloned();
@@ -100,8 +99,8 @@ impl NoticeDispatcher<'_> {
     }
 
     /// Resolves the alerts on `topics`, and queues their notices. People get one notice, for the newest alert. A
-    /// destination that tracks alerts gets one for each.
-    pub fn queue_resolved(&mut self, topics: &[Topic], ended_ms: u64, spells: Option<BadSpells>) {
+    /// destination that tracks alerts gets one for each. `problems` are those that are listed now.
+    pub fn queue_resolved(&mut self, topics: &[Topic], ended_ms: u64, spells: Option<BadSpells>, problems: &[Problem]) {
         let trackers: Vec<_> = self.routes.resolving.iter().copied().filter(|to| to.tracks_alerts()).collect();
         for topic in topics {
             let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms, spells) else { continue };
@@ -116,7 +115,8 @@ impl NoticeDispatcher<'_> {
             }
 
             let stays_open = |open: &&PageMessage| open.topic.has_same_subject(topic) && !topics.contains(&open.topic);
-            let still_open = self.sent.open_pages().filter(stays_open).last().map(|open| open.text.headline.clone());
+            let still_open =
+                self.sent.open_pages().filter(stays_open).filter_map(|open| present_headline(open, problems)).last();
             let message = PageMessage { still_open, ..message };
 
             let is_newest = topics.last() == Some(topic);
@@ -142,9 +142,20 @@ impl NoticeDispatcher<'_> {
     }
 }
 
+/// What is true now of an open page. `None` if its problem has left the list, and the page only waits to be resolved.
+fn present_headline(open: &PageMessage, problems: &[Problem]) -> Option<String> {
+    let end = RuleSelector::new(open.topic.cause, true).end_evidence();
+    if matches!(end, EndEvidence::SubjectWorks | EndEvidence::Warden) {
+        return Some(open.text.headline.clone());
+    }
+
+    let is_paged = |problem: &&Problem| problem.to_listed_problem().is_some_and(|listed| listed.topic == open.topic);
+    problems.iter().find(is_paged).map(|problem| PageText::from_problem(problem).headline)
+}
+
 /// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.
 fn receivers(message: &PageMessage, destinations: &[Destination]) -> Vec<Destination> {
-    let is_about_destination = message.topic.known_cause() == Some(PageCause::PagesUndelivered);
+    let is_about_destination = message.topic.cause == Cause::PagesUndelivered;
     let failing = if is_about_destination { message.topic.reason.as_ref() } else { None };
     destinations.iter().copied().filter(|to| failing != Some(&to.to_string())).collect()
 }

@@ -10,6 +10,7 @@ use crate::destination::Destination;
 use crate::notice::{DeliveryError, Notice, RetryAdvice, format_rfc3339};
 use std::time::Duration;
 use tracing::{info, warn};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageBacklog;
@@ -136,7 +137,7 @@ pub(super) async fn send_heartbeat(warden: impl WardenLink, courier: Courier) ->
         return HeartbeatOutcome::Withheld(why);
     }
 
-    let notice = Notice::one_off(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
+    let notice = Notice::one_off(Destination::Heartbeat, Cause::Heartbeat, "", clock::unix_ms());
     match courier.deliver(notice).await {
         Ok(()) => HeartbeatOutcome::Sent,
         Err(failure) => HeartbeatOutcome::Failed(failure),

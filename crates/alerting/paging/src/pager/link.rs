@@ -3,7 +3,7 @@
 use crate::courier::{Courier, PageRoutes};
 use crate::notice::Topic;
 use std::collections::BTreeSet;
-use zeta_bft_alerter::ProblemStarts;
+use zeta_bft_alerter::PageState;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::Problem;
 
@@ -32,8 +32,8 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
     /// Adds a page to the metrics and to its subject's timeline.
     fn paged(&self, topic: &Topic, headline: &str);
 
-    /// Tells the problem list when outages and problems began.
-    fn set_starts(&self, starts: ProblemStarts);
+    /// Tells the problem list which pages are open, and when problems began.
+    fn set_page_state(&self, state: PageState);
 
     /// Tells the problem list which pages are acknowledged.
     fn set_acks(&self, acks: Vec<Problem>);

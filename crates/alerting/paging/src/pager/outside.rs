@@ -18,15 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use zeta_bft_alerter::AlerterSettings;
-use zeta_bft_alerter::rules::{DEFAULT_CALM, PageRule, RuleSelector};
+use zeta_bft_alerter::rules::{PageRule, RuleSelector};
+use zeta_bft_causes::{Cause, DEFAULT_CALM};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 /// How long the warden may take to answer.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ impl WardenWatch {
         let mut queue = DeliveryQueue::default();
         queue.restore(state.queue.clone());
         let settings = AlerterSettings { timing: policy.timing, has_fixed_repeats, ..AlerterSettings::default() };
-        let rule = RuleSelector::new(PageCause::WardenDown, false).rule(&settings);
+        let rule = RuleSelector::new(Cause::WardenDown, false).rule(&settings);
         Self { paths: paths.clone(), policy, rule, routes, saved_state: state.clone(), state, files, queue }
     }
 
@@ -209,7 +209,7 @@ impl WardenWatch {
         self.state.reminders = 0;
 
         if let Some(page) = self.state.page.take() {
-            tracing::info!(cause = page.topic.cause, subject = page.topic.subject_or_node(), "page resolved");
+            tracing::info!(cause = page.topic.cause.as_str(), subject = page.topic.subject_or_node(), "page resolved");
             let ended_ms = Some(wall_ms.max(page.started_ms));
             let notice = PageMessage { ended_ms, ..page };
             self.queue.push(wall_ms, &notice, &self.routes.resolving);
@@ -231,7 +231,7 @@ impl WardenWatch {
         let error = WardenExitError::read(&self.paths)
             .unwrap_or(WardenExitError { fault: WardenFault::Other, line: how.to_owned() });
         let text = format!("the warden is down, so no fault of {} is repaired or paged", names.join(", "));
-        let problem = Problem::new(ProblemKind::WardenDown, Severity::Error, text, error.fault.next_step(&self.paths));
+        let problem = Problem::new(Cause::WardenDown, Severity::Error, text, error.fault.next_step(&self.paths));
         Problem { error: Some(error.line), ..problem }
     }
 
@@ -246,7 +246,7 @@ impl WardenWatch {
 }
 
 fn warden_down_topic() -> Topic {
-    Topic::for_node(PageCause::WardenDown.as_str())
+    Topic::for_node(Cause::WardenDown)
 }
 
 #[cfg(test)]

@@ -231,7 +231,7 @@ impl DeliveryQueue {
             return;
         };
         let destination = notice.destination;
-        let cause = &notice.topic.cause;
+        let cause = notice.topic.cause.as_str();
         let subject = notice.topic.subject_or_node();
 
         let retry = match &result {
@@ -338,7 +338,7 @@ impl DeliveryQueue {
                 destination: destination.to_string(),
                 count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
                 since: format_rfc3339(oldest.queued_ms / 1000 * 1000),
-                cause: oldest.notice.topic.cause.clone(),
+                cause: oldest.notice.topic.cause.to_string(),
                 subject: oldest.notice.topic.subject_or_node().to_owned(),
                 error: oldest.error.as_ref().unwrap_or(error).clone(),
             }));
@@ -364,7 +364,7 @@ impl DeliveryQueue {
 
 fn log_dropped(delivery: &Delivery, why: &str) {
     let Notice { destination, topic, text, .. } = &delivery.notice;
-    let cause = &topic.cause;
+    let cause = topic.cause.as_str();
     let subject = topic.subject_or_node();
     let status = delivery.notice.status();
     if !delivery.is_refresh {

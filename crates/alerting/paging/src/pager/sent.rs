@@ -3,8 +3,9 @@
 use crate::notice::{PageMessage, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_alerter::{BadSpells, OpenAlert};
+use zeta_bft_alerter::OpenAlert;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_outages::BadSpells;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(300);

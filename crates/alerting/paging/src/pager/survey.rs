@@ -5,18 +5,18 @@ use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::{DiskDependencies, NodeFacts};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::health;
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::{Problem, ProblemKind};
-use zeta_bft_status::warnings::{self, WarningReports};
+use zeta_bft_status::problems::Problem;
+use zeta_bft_status::warnings::WarningReports;
 
 /// The protocol core's facts, and the problem list that was built from them.
 pub struct NodeSurvey {
     pub facts: WardenFacts,
+    pub downtimes: zeta_bft_outages::Downtimes,
     pub overview: NodeOverview,
     /// Whether the problems outside the core have been collected at least once.
     pub is_complete: bool,
@@ -32,8 +32,7 @@ impl NodeSurvey {
         reports: Option<&BTreeMap<String, WarningReports>>,
     ) -> NodeFacts {
         let problems = &self.overview.problems;
-        let is_starting =
-            problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.subject.is_none());
+        let is_starting = problems.iter().any(|problem| problem.cause == Cause::Starting && problem.subject.is_none());
         let unchecked =
             sent.open_pages().map(|open| &open.topic).filter(|topic| !self.is_warning_ruled_out(topic, reports));
         let has_outage = sent.open_pages().any(|open| open.text.outage.is_some());
@@ -52,15 +51,14 @@ impl NodeSurvey {
     /// The personas that the configuration keeps stopped.
     pub(super) fn turned_off_personas(&self) -> impl Iterator<Item = &str> {
         let view = &self.overview.view;
-        let subjects =
-            view.subjects.iter().filter(|subject| health::assess(view, subject).is_declared_stopped(subject));
+        let subjects = view.subjects.iter().filter(|subject| zeta_bft_status::site::is_declared_stopped(subject));
         subjects.map(|subject| subject.name.as_str())
     }
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
     fn is_warning_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, WarningReports>>) -> bool {
-        let Some(cause) = topic.known_cause() else { return true };
-        if PageCause::NODE_WARNINGS.contains(&cause) {
+        let cause = topic.cause;
+        if cause.is_from_node_watch() {
             let Some(node_reports) = reports.and_then(|by_subject| by_subject.get(WarningReports::NODE)) else {
                 return false;
             };
@@ -70,7 +68,7 @@ impl NodeSurvey {
             };
         }
 
-        if !PageCause::WARNINGS.contains(&cause) {
+        if !cause.is_subject_warning() {
             return true;
         }
         let Some(key) = &topic.reason else { return true };
@@ -78,7 +76,7 @@ impl NodeSurvey {
 
         let sources = self.overview.view.subjects.iter().filter(|subject| match &topic.subject {
             Some(name) => subject.name == *name,
-            None => warnings::problem_kind(cause).is_node_warning() && subject.kind == KindName::K3s,
+            None => cause.is_k3s_warning() && subject.kind == KindName::K3s,
         });
         sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_warning_ended(cause, key))
     }

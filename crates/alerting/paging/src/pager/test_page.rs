@@ -5,9 +5,10 @@ use super::{Pager, PagerEvent, heartbeat};
 use crate::courier::{Courier, PageRoutes};
 use crate::destination::Destination;
 use crate::digest::DAY_MS;
-use crate::notice::{Notice, TEST_CAUSE};
+use crate::notice::Notice;
 use tokio::sync::oneshot;
 use tracing::warn;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageResult;
 
@@ -30,7 +31,8 @@ pub(super) async fn send(
     reply: oneshot::Sender<Result<Vec<PageResult>, String>>,
 ) {
     let now_ms = clock::unix_ms();
-    let page = |to| Notice::one_off(to, TEST_CAUSE, "test page from `zeta-bft test-page`; no action is needed", now_ms);
+    let page =
+        |to| Notice::one_off(to, Cause::Test, "test page from `zeta-bft test-page`; no action is needed", now_ms);
     let digest = |to| Notice::for_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
     let notices: Vec<_> = match test {
         TestKind::Page => routes.all.into_iter().map(page).collect(),

@@ -22,15 +22,16 @@ fn at(seconds: u64) -> Timestamp {
 }
 
 fn blocked(reason: Reason) -> Topic {
-    Topic { cause: "environment".into(), subject: Some("otto".into()), reason: Some(reason.to_string()) }
+    Topic { cause: zeta_bft_causes::Cause::Environment, subject: Some("otto".into()), reason: Some(reason.to_string()) }
 }
 
-fn page(cause: &str) -> PageMessage {
-    PageMessage::new(Topic::for_node(cause), cause.into(), 0)
+fn page(name: &str) -> PageMessage {
+    let topic = Topic { reason: Some(name.into()), ..Topic::for_node(zeta_bft_causes::Cause::DiskLow) };
+    PageMessage::new(topic, name.into(), 0)
 }
 
-fn resolved(cause: &str) -> PageMessage {
-    PageMessage { ended_ms: Some(1), ..page(cause) }
+fn resolved(name: &str) -> PageMessage {
+    PageMessage { ended_ms: Some(1), ..page(name) }
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) async fn run(
     let mut command = Command::new(program);
     command.args(args).arg(summary).stdin(Stdio::null());
     command.env("ZETA_BFT_PAGE_TEXT", notice.full_text());
-    command.env("ZETA_BFT_PAGE_CAUSE", &notice.topic.cause);
+    command.env("ZETA_BFT_PAGE_CAUSE", notice.topic.cause.as_str());
     command.env("ZETA_BFT_PAGE_SUBJECT", notice.topic.subject_or_node());
     command.env("ZETA_BFT_PAGE_NODE", origin.node);
     command.env("ZETA_BFT_PAGE_KEY", problem_key(origin, &notice.topic));
@@ -72,7 +72,7 @@ fn retry_advice(output: &str) -> RetryAdvice {
 pub(super) fn problem_key(origin: PageOrigin<'_>, topic: &Topic) -> String {
     let mut parts = vec![origin.cluster, origin.node, topic.subject_or_node()];
     if topic.outage_subject().is_none() {
-        parts.push(&topic.cause);
+        parts.push(topic.cause.as_str());
         parts.extend(topic.reason.as_deref());
     }
     parts.join("/")

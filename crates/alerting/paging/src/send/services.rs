@@ -5,11 +5,12 @@
 
 use super::client::{HttpRequest, RequestBody};
 use crate::destination::Destination;
-use crate::notice::{Notice, TEST_CAUSE, format_rfc3339};
+use crate::notice::{Notice, format_rfc3339};
 use crate::url::Url;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
 
 const ALERTS_PATH: &str = "/api/v2/alerts";
@@ -151,7 +152,7 @@ fn alertmanager_alert(origin: PageOrigin<'_>, notice: &Notice, update: usize, se
         labels["update"] = json!(update.to_string());
     }
 
-    let is_test = topic.cause == TEST_CAUSE;
+    let is_test = topic.cause == Cause::Test;
     if is_test {
         // Make each test unique, or Alertmanager would treat it as a repeat and not notify.
         labels["test"] = json!(notice.id.to_string());
@@ -231,7 +232,7 @@ fn telegram_body(notice: &Notice, url: &Url) -> Option<Value> {
 pub fn pagerduty_event(origin: PageOrigin<'_>, notice: &Notice, routing_key: &str) -> Value {
     let topic = &notice.topic;
     // Make each test page and each page with news unique, or PagerDuty would only log it in the open alert.
-    let serial = if topic.cause == TEST_CAUSE {
+    let serial = if topic.cause == Cause::Test {
         Some(notice.id)
     } else if notice.replaced.is_empty() {
         None

@@ -1,12 +1,13 @@
 use super::client::{HttpRequest, RequestBody, check_response};
 use super::services::{PageOrigin, build_request};
 use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::{DeliveryError, Notice, RetryAdvice, TEST_CAUSE, Topic};
+use crate::notice::{DeliveryError, Notice, RetryAdvice, Topic};
 use crate::url::Url;
 use hyper::StatusCode;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
 use zeta_bft_status::page_text::{PageField, PageText};
 use zeta_bft_untrusted::safe_quote;
@@ -26,7 +27,7 @@ fn body(notice: &Notice) -> Value {
 }
 
 fn field(destination: Destination, text: &str, pointer: &str) -> String {
-    body(&Notice::one_off(destination, "failing", text, 5)).pointer(pointer).unwrap().as_str().unwrap().to_owned()
+    body(&Notice::one_off(destination, Cause::Failing, text, 5)).pointer(pointer).unwrap().as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -66,8 +67,8 @@ fn shown(notice: Notice, text: PageText) -> String {
 }
 
 fn about_shop(destination: Destination) -> Notice {
-    let topic = Topic { subject: Some("shop".into()), ..Topic::for_node("still_down") };
-    Notice { topic, ..Notice::one_off(destination, "", "", 5) }
+    let topic = Topic { subject: Some("shop".into()), ..Topic::for_node(Cause::StillDown) };
+    Notice { topic, ..Notice::one_off(destination, Cause::Test, "", 5) }
 }
 
 #[test]
@@ -121,7 +122,7 @@ fn a_reminder_says_so_first_and_the_first_one_names_ack() {
 
 #[test]
 fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
-    let notice = |destination| Notice::one_off(destination, "failing", "t", 5);
+    let notice = |destination| Notice::one_off(destination, Cause::Failing, "t", 5);
     let telegram = body(&notice(Telegram));
     assert_eq!((&telegram["chat_id"], &telegram["message_thread_id"]), (&json!("@ops"), &json!(7)));
     let discord = build(&notice(Discord), "http://127.0.0.1/hook?wait=false&thread_id=1", None).unwrap();
@@ -138,10 +139,13 @@ fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
 
 #[test]
 fn each_topic_and_each_test_page_has_its_own_pagerduty_dedup_key() {
-    let key = |cause, id| body(&Notice::one_off(PagerDuty, cause, "t", id))["dedup_key"].clone();
+    let key = |cause, id| {
+        body(&Notice::one_off(PagerDuty, zeta_bft_causes::Cause::from_word(cause).unwrap(), "t", id))["dedup_key"]
+            .clone()
+    };
     assert_eq!(key("failing", 1), key("failing", 2));
     assert_ne!(key("failing", 1), key("journal", 1));
-    assert_ne!(key(TEST_CAUSE, 1), key(TEST_CAUSE, 2));
+    assert_ne!(key("test", 1), key("test", 2));
 }
 
 #[test]
@@ -151,9 +155,13 @@ fn a_commands_key_is_the_same_for_all_causes_of_an_outage_and_differs_for_other_
         ("environment", Some("db"), Some("disk"), "zeta/a/db"),
         ("crashes_often", Some("db"), None, "zeta/a/db/crashes_often"),
         ("pages_undelivered", None, Some("ntfy"), "zeta/a/node/pages_undelivered/ntfy"),
-        (TEST_CAUSE, None, None, "zeta/a/node/test"),
+        ("test", None, None, "zeta/a/node/test"),
     ] {
-        let topic = Topic { cause: cause.into(), subject: subject.map(Into::into), reason: reason.map(Into::into) };
+        let topic = Topic {
+            cause: zeta_bft_causes::Cause::from_word(cause).unwrap(),
+            subject: subject.map(Into::into),
+            reason: reason.map(Into::into),
+        };
         assert_eq!(super::command::problem_key(PageOrigin { cluster: "zeta", node: "a" }, &topic), expected);
     }
 }
@@ -215,7 +223,7 @@ proptest! {
 fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
     let diagnosis = "d".repeat(1800);
     for destination in [Ntfy, Slack, Discord, Telegram, PagerDuty, Destination::Webhook, Destination::Alertmanager(0)] {
-        let page = Notice::one_off(destination, "failing", &"t".repeat(5000), 5);
+        let page = Notice::one_off(destination, Cause::Failing, &"t".repeat(5000), 5);
         let repeat = Notice { id: 6, diagnosis: Some(diagnosis.clone()), ..page.clone() };
         let body = |notice: &Notice| body(&notice.clone().with_final_text("a", notice.text.as_str().into()));
         let update = body(&Notice { is_update: true, ..repeat.clone() });

@@ -1,10 +1,11 @@
 //! Decides a node's headline and counts its subjects. Readers only draw the results.
 
 use super::{NodeOverview, problem_notes};
-use crate::health::{self, Health};
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::health::Health;
+use crate::problems::{Problem, Severity};
 use crate::{OverallStatus, saturating_u32};
 use std::collections::BTreeSet;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::Known;
@@ -17,8 +18,8 @@ pub(crate) fn count_subjects(view: &QuorumView, problems: &[Problem]) -> Counts 
     let mut counts = Counts { vendors: saturating_u32(vendors.len()), ..Counts::default() };
 
     for subject in &view.subjects {
-        let assessment = health::assess(view, subject);
-        if assessment.is_declared_stopped(subject) {
+        let assessment = subject.assessment();
+        if crate::site::is_declared_stopped(subject) {
             continue;
         }
         let works = assessment.health == Health::Ok;
@@ -44,7 +45,7 @@ fn is_recovering(subject: &SubjectView, problems: &[Problem]) -> bool {
         || subject.is_out_of_repairs()
         || problems
             .iter()
-            .any(|problem| problem.kind == ProblemKind::Recovering && problem.subject.as_ref() == Some(&subject.name))
+            .any(|problem| problem.cause == Cause::Recovering && problem.subject.as_ref() == Some(&subject.name))
 }
 
 pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
@@ -57,11 +58,11 @@ pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
     let unknown = Problem::default();
     let worst = problems.first().unwrap_or(&unknown);
 
-    if worst.kind == ProblemKind::WardenDown {
+    if worst.cause == Cause::WardenDown {
         let next_step = worst.next_step.as_deref().unwrap_or_default();
         headline("error", "Warden unreachable: nothing is repaired", next_step)
     } else if overview.is_starting() {
-        let start = problems.iter().find(|problem| problem.kind == ProblemKind::Starting);
+        let start = problems.iter().find(|problem| problem.cause == Cause::Starting);
         headline("starting", "Starting", &start.unwrap_or(worst).text)
     } else if view.status == OverallStatus::Healthy {
         headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
@@ -79,12 +80,11 @@ pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
 
 /// The title of a degraded node, which states its worst problem.
 ///
-/// The text of a [`ProblemKind::Repair`] problem calls its subject healthy, so the open page or the repair is shown
+/// The text of a [`Cause::Repair`] problem calls its subject healthy, so the open page or the repair is shown
 /// instead.
 fn degraded_title(worst: &Problem, problems: &[Problem]) -> String {
-    let is_its_page = |problem: &&Problem| problem.kind == ProblemKind::Recovering && problem.subject == worst.subject;
-    let shown =
-        if worst.kind == ProblemKind::Repair { problems.iter().find(is_its_page).unwrap_or(worst) } else { worst };
+    let is_its_page = |problem: &&Problem| problem.cause == Cause::Recovering && problem.subject == worst.subject;
+    let shown = if worst.cause == Cause::Repair { problems.iter().find(is_its_page).unwrap_or(worst) } else { worst };
     problem_notes(shown).next().unwrap_or_default()
 }
 

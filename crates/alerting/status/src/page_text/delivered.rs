@@ -24,7 +24,7 @@ impl PageText {
         let (why, labels_in_headline) = headline_reason(observed, &response.evidence);
         let has_start = queued.outage.as_ref().is_some_and(|outage| outage.since_ms.is_some());
         let length_suffix = match response.span {
-            Some(span) if has_start && !is_only_noticed => span.headline_suffix(now_ms),
+            Some(span) if has_start && !is_only_noticed => crate::span::headline_suffix(span, now_ms),
             _ => String::new(),
         };
 

@@ -6,9 +6,8 @@
 //!    it may warn of another. So advice with many commands takes more lines.
 
 use super::{PageField, PageText, SEPARATOR, markup, steps};
-use crate::attention::Attention;
 use crate::response::{self, LineLabel};
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_untrusted as untrusted;
 
 /// The longest first line, in characters.
@@ -33,7 +32,7 @@ pub struct HeadlineParts {
 pub struct PageLayout<'a> {
     /// What precedes the headline, such as the node's name.
     pub headline_prefix: &'a str,
-    pub cause: Option<PageCause>,
+    pub cause: Option<Cause>,
     pub is_reminder: bool,
     /// Whether the destination turns addresses into links. They are then broken, except in the steps.
     pub makes_links: bool,
@@ -113,14 +112,14 @@ impl PageText {
     }
 
     /// The headline without its error, and all fields.
-    fn headline_and_fields(&self, cause: Option<PageCause>) -> (String, Vec<PageField>) {
+    fn headline_and_fields(&self, cause: Option<Cause>) -> (String, Vec<PageField>) {
         if let Some(HeadlineParts { state, why, fields }) = &self.parts {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             return (format!("{state}{why}"), [&fields[..], &self.fields].concat());
         }
 
         // The fleet process sends its advice after the first sentence of its alert.
-        if cause.is_some_and(|cause| PageCause::FLEET_ALERTS.contains(&cause))
+        if cause.is_some_and(|cause| cause.reporter() == zeta_bft_causes::Reporter::Fleet)
             && let Some((alert, advice)) = self.headline.split_once(". ")
         {
             return (

@@ -1,16 +1,32 @@
 //! Reports a boot that followed a crash or a power cut. The heartbeat's monitor does not notice a short gap.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use std::time::Duration;
 use zeta_bft_alerter::rules::DAY;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::OutageRecord;
+use zeta_bft_outages::Boot;
+use zeta_bft_outages::OutageRecord;
+use zeta_bft_settings::duration::human_duration;
 
 /// How long the boot is listed, from the warden's first start in it. The node stays healthy meanwhile.
 const LISTED_FOR: Duration = Duration::from_hours(1);
+
+/// Such as `the node booted without a clean shutdown, after a gap of at most 47 min`.
+pub fn boot_text(boot: &Boot) -> String {
+    let how = if boot.is_unclean { " without a clean shutdown," } else { "" };
+    let gap = match boot.gap_ms() {
+        None => "unknown length".to_owned(),
+        Some(gap_ms) if boot.is_gap_exact => human_duration(Duration::from_millis(gap_ms)),
+        // `human_duration` rounds down, to seconds or minutes.
+        Some(gap_ms @ ..120_000) => {
+            format!("at most {}", human_duration(Duration::from_secs(gap_ms.div_ceil(1000))))
+        }
+        Some(gap_ms) => format!("at most {}", human_duration(Duration::from_mins(gap_ms.div_ceil(60_000)))),
+    };
+    format!("the node booted{how} after a gap of {gap}")
+}
 
 /// The notice about the latest unclean boot, until [`LISTED_FOR`] has passed.
 pub fn unclean_boot_problem(record: &OutageRecord, now: Timestamp) -> Option<Problem> {
@@ -28,11 +44,11 @@ pub fn unclean_boot_problem(record: &OutageRecord, now: Timestamp) -> Option<Pro
         count => format!(" ({count} times in 24 h)"),
     };
 
-    let text = format!("at {}, {}{times}", rfc3339_s(boot.at_ms / 1000), boot.text());
+    let text = format!("at {}, {}{times}", rfc3339_s(boot.at_ms / 1000), boot_text(boot));
     let log = format!("journalctl -b -{} -e", later_boots + 1);
     let next_step = format!("Look for the cause in `{log}`. A power cut or a hard reset leaves no line there.");
-    let problem = Problem::new(ProblemKind::UncleanBoot, Severity::Notice, text, next_step);
-    Some(problem.with_page_cause(PageCause::UncleanBoot).with_start(Some(boot.at_ms)))
+    let problem = Problem::new(Cause::UncleanBoot, Severity::Notice, text, next_step);
+    Some(problem.with_start(Some(boot.at_ms)))
 }
 
 #[cfg(test)]
@@ -95,5 +111,22 @@ mod tests {
     fn the_count_has_the_unclean_boots_of_the_last_day() {
         let text = text(&record(&[(1, true), (7, true), (9, false), (20, true), (30, true)]), 1).unwrap();
         assert!(text.ends_with("90 s (3 times in 24 h)"), "{text}");
+    }
+
+    #[test]
+    fn a_gap_is_exact_an_upper_bound_or_unknown() {
+        let boot = |last_seen_ms, is_unclean, is_gap_exact| {
+            boot_text(&Boot { at_ms: 1_000_000, last_seen_ms, is_unclean, is_gap_exact, ..Boot::default() })
+        };
+
+        assert_eq!(boot(Some(970_000), false, true), "the node booted after a gap of 30 s");
+        assert_eq!(boot(Some(970_500), false, false), "the node booted after a gap of at most 30 s");
+        assert_eq!(
+            boot(Some(810_000), true, false),
+            "the node booted without a clean shutdown, after a gap of at most 4 min"
+        );
+        for last_seen_ms in [None, Some(1_000_001)] {
+            assert_eq!(boot(last_seen_ms, false, true), "the node booted after a gap of unknown length");
+        }
     }
 }

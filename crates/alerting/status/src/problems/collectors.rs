@@ -1,10 +1,11 @@
 //! Reports a collector that is needed and does not work. Only a fresh file from the collector shows that it works.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
 use crate::site::unmask_step;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::{Dated, PolledFile};
@@ -66,6 +67,6 @@ fn collector_problem(unit: &str, text: String) -> Problem {
     };
 
     // Both services restart with the warden.
-    let problem = Problem::new(ProblemKind::CollectorDown, Severity::Error, text, next_step).with_normal_at_start(true);
+    let problem = Problem::new(Cause::CollectorDown, Severity::Error, text, next_step).with_normal_at_start(true);
     Problem { key: Some(unit.to_owned()), ..problem }
 }

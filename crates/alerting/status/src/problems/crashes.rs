@@ -1,12 +1,12 @@
 //! Warns of failed runs that a unit's present state does not show.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use crate::advice;
 use crate::site::LocalSetup;
-use std::collections::BTreeMap;
-use zeta_bft_alerter::Topic;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::facts::{RunHistory, SubjectFacts, WardenFacts};
+use zeta_bft_outages::{Downtime, Downtimes};
 
 /// The units that work only because systemd keeps restarting them.
 pub(crate) fn frequent_crash_problems(facts: &WardenFacts, setup: &LocalSetup) -> Vec<Problem> {
@@ -21,20 +21,16 @@ pub(crate) fn frequent_crash_problems(facts: &WardenFacts, setup: &LocalSetup) -
             RunHistory::FREQUENT_CRASHES
         );
         let next_step = format!("See {}.", advice::log_location(name, setup));
-        Problem::new(ProblemKind::CrashesOften, Severity::Warning, text, next_step).with_subject(name)
+        Problem::new(Cause::CrashesOften, Severity::Warning, text, next_step).with_subject(name)
     };
     facts.subjects.iter().filter(is_listed).map(problem).collect()
 }
 
-/// The jobs whose page is still open, although a new run, a reboot or `reset-failed` has made systemd forget their
+/// The jobs whose outage lasts, although a new run, a reboot or `reset-failed` has made systemd forget their
 /// failure.
-pub(crate) fn failed_job_problems(
-    facts: &WardenFacts,
-    problem_starts: &BTreeMap<Topic, u64>,
-    setup: &LocalSetup,
-) -> Vec<Problem> {
-    let problem = |(topic, since_ms): (&Topic, &u64)| {
-        let name = topic.outage_subject()?;
+pub(crate) fn failed_job_problems(facts: &WardenFacts, downtimes: &Downtimes, setup: &LocalSetup) -> Vec<Problem> {
+    let problem = |(name, downtime): (&String, &Downtime)| {
+        let span = downtime.span.filter(|_| downtime.is_open)?;
         let job = facts.subject(name)?;
         if !job.health.is_up() || !job.runs.awaits_good_run() {
             return None;
@@ -46,8 +42,8 @@ pub(crate) fn failed_job_problems(
             "See {}. Unless a run is under way, start one with `systemctl start {unit}`.",
             advice::log_location(name, setup)
         );
-        let problem = Problem::new(ProblemKind::Failing, Severity::Warning, text, next_step);
-        Some(Problem { is_explained_by_warden: true, ..problem.with_subject(name).with_start(Some(*since_ms)) })
+        let problem = Problem::new(Cause::Failing, Severity::Warning, text, next_step);
+        Some(Problem { is_explained_by_warden: true, ..problem.with_subject(name).with_start(Some(span.since_ms)) })
     };
-    problem_starts.iter().filter_map(problem).collect()
+    downtimes.iter().filter_map(problem).collect()
 }

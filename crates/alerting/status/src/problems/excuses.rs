@@ -1,10 +1,11 @@
 //! Warns of a subject that works, but whose reload or queued systemd job does not end.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use crate::prospect::pending::{next_step, pending_phrase};
 use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::PendingWork;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
@@ -35,8 +36,7 @@ pub(crate) fn problems(
             PendingWork::Reload => "reload",
             PendingWork::QueuedJob => "queued_job",
         };
-        let problem =
-            Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step(pending_work.pending, unit));
+        let problem = Problem::new(Cause::Stalled, Severity::Warning, text, next_step(pending_work.pending, unit));
         let since_ms = if pending_work.is_inherited { None } else { Some(to_unix_ms(pending_work.since)) };
         let problem =
             Problem { is_explained_by_warden: true, key: Some(key.to_owned()), since_ms, ..problem.with_subject(name) };

@@ -1,7 +1,8 @@
 //! Reports an executor that is unreachable or does not stay up.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
 use crate::site::executor_down_advice;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 
 /// The problem of an executor that cannot run repairs, if the node is in act mode.
@@ -22,5 +23,5 @@ pub fn executor_problem(node: &SurveyedNode, is_failing: bool) -> Option<Problem
         None => return None,
     };
     let text = format!("the executor {state}, so nothing is repaired");
-    Some(Problem::new(ProblemKind::ExecutorDown, Severity::Error, text, next_step))
+    Some(Problem::new(Cause::ExecutorDown, Severity::Error, text, next_step))
 }

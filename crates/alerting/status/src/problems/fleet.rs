@@ -3,12 +3,13 @@
 //! They are warnings, and do not page from the list. The fleet process reports its alerts, because it knows about
 //! fleet holds and about the pages of other nodes.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -94,7 +95,7 @@ impl MemberDownMarker {
 pub(super) fn member_down_problem(node: &SurveyedNode) -> Option<Problem> {
     let fault = MemberDownMarker::read(&node.paths)?.fault;
     let text = format!("this node's member of the fleet's etcd is down: {}", fault.describe());
-    Some(fleet_problem(PageCause::FleetEtcdMember, text, fault.next_step()))
+    Some(fleet_problem(Cause::FleetEtcdMember, text, fault.next_step()))
 }
 
 /// The problems that stop, or may soon stop, this node from getting a slot, according to the fleet process's reports.
@@ -103,41 +104,42 @@ pub(crate) fn reported_problems(facts: &WardenFacts, listed: &[Problem], on_syst
     let Some(fleet) = &facts.fleet else { return Vec::new() };
     let problem = |alert, text: &str| fleet_problem(alert, text.to_owned(), next_step(alert, on_systemd));
     if facts.at >= fleet.reported_at + DEGRADED_AFTER {
-        return vec![problem(PageCause::FleetProcess, SILENT_PROCESS)];
+        return vec![problem(Cause::FleetProcess, SILENT_PROCESS)];
     }
 
     let mut problems = Vec::new();
     if facts.at >= fleet.reachable_at + DEGRADED_AFTER {
         let text = "the fleet's etcd cannot be used, so a running k3s cannot be restarted";
-        problems.push(problem(PageCause::FleetUnreachable, text));
+        problems.push(problem(Cause::FleetUnreachable, text));
     }
 
-    let serious = fleet.alerts.iter().filter(|alert| {
-        matches!(alert.cause, PageCause::FleetBreaker | PageCause::FleetEtcdMember | PageCause::FleetEtcdAlarm)
-    });
-    problems.extend(serious.map(|alert| problem(alert.cause, &alert.text).with_start(alert.since_ms)));
+    let serious = fleet
+        .alerts
+        .iter()
+        .filter(|alert| matches!(alert.cause, FleetCause::Breaker | FleetCause::EtcdMember | FleetCause::EtcdAlarm));
+    problems.extend(serious.map(|alert| problem(alert.cause.into(), &alert.text).with_start(alert.since_ms)));
 
-    let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
+    let is_listed = |new: &Problem| listed.iter().any(|old| old.cause == new.cause && old.key == new.key);
     problems.retain(|problem| !is_listed(problem));
     problems
 }
 
 /// A warning about the fleet. Its key is the alert's cause, except that a silent fleet process has none.
-fn fleet_problem(cause: PageCause, text: String, next_step: &str) -> Problem {
-    let key = (cause != PageCause::FleetProcess).then(|| cause.to_string());
-    Problem { key, ..Problem::new(ProblemKind::Fleet, Severity::Warning, text, next_step) }
+fn fleet_problem(cause: Cause, text: String, next_step: &str) -> Problem {
+    let key = (cause != Cause::FleetProcess).then(|| cause.to_string());
+    Problem { key, ..Problem::new(Cause::Fleet, Severity::Warning, text, next_step) }
 }
 
-fn next_step(cause: PageCause, on_systemd: bool) -> &'static str {
+fn next_step(cause: Cause, on_systemd: bool) -> &'static str {
     match cause {
-        PageCause::FleetProcess if on_systemd => {
+        Cause::FleetProcess if on_systemd => {
             "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`."
         }
-        PageCause::FleetProcess => "Start `zeta-bft fleet serve`, with the same --dir.",
-        PageCause::FleetUnreachable => UNREACHABLE_ADVICE,
-        PageCause::FleetBreaker => BREAKER_ADVICE,
-        PageCause::FleetEtcdMember => MEMBER_ADVICE,
-        PageCause::FleetEtcdAlarm => &ALARM_ADVICE,
+        Cause::FleetProcess => "Start `zeta-bft fleet serve`, with the same --dir.",
+        Cause::FleetUnreachable => UNREACHABLE_ADVICE,
+        Cause::FleetBreaker => BREAKER_ADVICE,
+        Cause::FleetEtcdMember => MEMBER_ADVICE,
+        Cause::FleetEtcdAlarm => &ALARM_ADVICE,
         _ => "See `zeta-bft fleet`.",
     }
 }

@@ -1,9 +1,10 @@
 //! Warns of a timer's job that counts as working, but does not start or does not end.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
@@ -67,7 +68,7 @@ fn stalled_job_problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, setup: 
     };
     Problem {
         is_explained_by_warden: true,
-        ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_subject(name)
+        ..Problem::new(Cause::Stalled, Severity::Warning, text, next_step).with_subject(name)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Reports a journal whose file is gone, and says how to get one back.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_settings::manual;
 
@@ -40,7 +41,7 @@ pub fn lost_file_problem(paths: &Paths, open_file: &File) -> Option<Problem> {
     let text = format!(
         "the journal {path} was deleted or replaced; the repair history, budgets and holds are lost when the warden exits"
     );
-    Some(Problem::new(ProblemKind::JournalLost, Severity::Error, text, next_step))
+    Some(Problem::new(Cause::JournalLost, Severity::Error, text, next_step))
 }
 
 /// The next step if the warden cannot start because it has no journal.

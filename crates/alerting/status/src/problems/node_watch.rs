@@ -1,8 +1,8 @@
 //! Lists the agents' warnings about units that are not subjects, and about disks. They leave the node healthy.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use std::path::Path;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_published::warnings::Warning;
 
@@ -18,19 +18,22 @@ pub(crate) struct OpenPage<'a> {
 
 /// Turns the agents' warnings into problems. It leaves out a disk that one of the `others` already reports, and a unit
 /// that one of the open `pages` explains.
-pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pages: &[OpenPage<'_>]) -> Vec<Problem> {
-    let with_cause = |wanted| warnings.iter().filter(move |(cause, _)| *cause == wanted).map(|(_, warning)| warning);
+pub(crate) fn problems(warnings: &[(Cause, Warning)], others: &[Problem], pages: &[OpenPage<'_>]) -> Vec<Problem> {
     let is_disk_listed = |warning: &Warning| others.iter().any(|other| is_about_disk(other, warning));
     let is_unit_paged = |warning: &Warning| pages.iter().any(|page| page.covers_failed_unit(warning));
 
-    let low_disks = with_cause(PageCause::DiskLow)
-        .filter(|warning| !is_disk_listed(warning))
-        .map(|warning| disk_problem(ProblemKind::DiskLow, warning).with_page_cause(PageCause::DiskLow));
-    let read_only_disks = with_cause(PageCause::DiskReadOnly)
-        .map(|warning| disk_problem(ProblemKind::DiskReadOnly, warning).with_page_cause(PageCause::DiskReadOnly));
-    let unit_warnings: Vec<_> = with_cause(PageCause::UnitFailed).filter(|warning| !is_unit_paged(warning)).collect();
-
-    low_disks.chain(read_only_disks).chain(failed_units_problem(&unit_warnings)).collect()
+    let mut problems = Vec::new();
+    let mut unit_warnings = Vec::new();
+    for (cause, warning) in warnings {
+        match cause {
+            Cause::DiskLow if is_disk_listed(warning) => {}
+            Cause::UnitFailed if is_unit_paged(warning) => {}
+            Cause::UnitFailed => unit_warnings.push(warning),
+            _ => problems.push(notice(*cause, warning)),
+        }
+    }
+    problems.extend(failed_units_problem(&unit_warnings));
+    problems
 }
 
 impl OpenPage<'_> {
@@ -46,15 +49,18 @@ impl OpenPage<'_> {
 fn is_about_disk(problem: &Problem, warning: &Warning) -> bool {
     let mut paths = [&warning.key].into_iter().chain(&warning.related);
     match (problem.page_cause(), &problem.key) {
-        (Some(PageCause::DiskFull), Some(key)) => paths.any(|path| path == key),
-        (Some(PageCause::EvictionNear), Some(key)) => paths.any(|path| key.starts_with(&format!("{path} "))),
+        (Some(Cause::Disk), Some(key)) => paths.any(|path| path == key),
+        (Some(Cause::EvictionNear), Some(key)) => paths.any(|path| key.starts_with(&format!("{path} "))),
         _ => false,
     }
 }
 
-fn disk_problem(kind: ProblemKind, warning: &Warning) -> Problem {
-    let problem = Problem::new(kind, Severity::Notice, warning.text.to_safe_line(), &warning.next_step);
-    Problem { key: Some(warning.key.clone()), error: warning.error.clone(), ..problem }
+fn notice(cause: Cause, warning: &Warning) -> Problem {
+    let problem = Problem::new(cause, Severity::Notice, warning.text.to_safe_line(), &warning.next_step);
+    // A disk that was warned of and then fills is news.
+    let states = ["warned"].into_iter().chain(warning.is_full.then_some("full"));
+    let affected_items = states.map(|state| format!("{} {state}", warning.key)).collect();
+    Problem { key: Some(warning.key.clone()), error: warning.error.clone(), affected_items, ..problem }
 }
 
 /// One problem that lists the failed units of all `warnings`, with a next step for the newest. `None` if there are
@@ -84,18 +90,18 @@ fn failed_units_problem(warnings: &[&Warning]) -> Option<Problem> {
     }
 
     let parts = warnings.iter().map(|warning| warning.key.clone()).collect();
-    let problem = Problem::new(ProblemKind::UnitFailed, Severity::Notice, text, next_step);
+    let problem = Problem::new(Cause::UnitFailed, Severity::Notice, text, next_step);
     // `None` sorts first, so one unit without a known start leaves the whole list without one.
     let since_ms = warnings.iter().map(|warning| warning.since_ms).min().flatten();
     let is_ending = warnings.iter().all(|warning| warning.is_ending);
-    Some(Problem { affected_items: parts, since_ms, is_ending, ..problem.with_page_cause(PageCause::UnitFailed) })
+    Some(Problem { affected_items: parts, since_ms, is_ending, ..problem })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn warning(cause: PageCause, key: &str, related: &[&str]) -> (PageCause, Warning) {
+    fn warning(cause: Cause, key: &str, related: &[&str]) -> (Cause, Warning) {
         let related = related.iter().map(|&it| it.to_owned()).collect();
         (cause, Warning { key: key.into(), text: format!("{key} is bad").into(), related, ..Warning::default() })
     }
@@ -103,13 +109,13 @@ mod tests {
     #[test]
     fn the_units_that_no_open_page_explains_are_one_problem() {
         let units = [("a.service", &["db"][..]), ("b.service", &["web"]), (r"my\x2ddata.mount", &[])];
-        let units = units.map(|(unit, related)| warning(PageCause::UnitFailed, unit, related));
+        let units = units.map(|(unit, related)| warning(Cause::UnitFailed, unit, related));
         let page = |subject, failed_unit| OpenPage { subject, failed_unit };
 
         let [all] = &problems(&units, &[], &[])[..] else { panic!("not one problem") };
         assert_eq!(all.text, r"a.service is bad; b.service is bad; my\x2ddata.mount is bad");
         assert_eq!((all.affected_items.len(), all.severity), (3, Severity::Notice));
-        assert_eq!(all.page_cause(), Some(PageCause::UnitFailed));
+        assert_eq!(all.page_cause(), Some(Cause::UnitFailed));
 
         let rest = problems(&units, &[], &[page("db", None), page("shop", Some("b.service"))]).remove(0);
         assert_eq!(
@@ -122,7 +128,7 @@ mod tests {
     #[test]
     fn the_newest_failed_unit_comes_first_and_is_named_in_the_commands() {
         let units = [("a.service", 1), ("b.service", 2)].map(|(unit, at)| {
-            let (cause, warning) = warning(PageCause::UnitFailed, unit, &[]);
+            let (cause, warning) = warning(Cause::UnitFailed, unit, &[]);
             (cause, Warning { since_ms: Some(at), ..warning })
         });
 
@@ -133,10 +139,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_has_another_page_gets_no_warning() {
-        let low = [warning(PageCause::DiskLow, "/data", &["/var/lib/rancher"])];
-        let full = Problem::new(ProblemKind::Disk, Severity::Error, "", "");
-        let eviction =
-            Problem::new(ProblemKind::Pressure, Severity::Warning, "", "").with_page_cause(PageCause::EvictionNear);
+        let low = [warning(Cause::DiskLow, "/data", &["/var/lib/rancher"])];
+        let full = Problem::new(Cause::Disk, Severity::Error, "", "");
+        let eviction = Problem::new(Cause::EvictionNear, Severity::Warning, "", "");
 
         for (other, key, is_listed) in [
             (&full, "/data", false),

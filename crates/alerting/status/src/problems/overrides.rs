@@ -3,12 +3,12 @@
 //! `deploy/k3s/runbooks/override.sh` makes the overrides. This looks at the drop-in or the replaced file itself, so the
 //! problem ends with the override, whatever ended it.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::ServiceManager;
 
@@ -30,14 +30,9 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
 
         for rollback in find_drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
             let text = format!("{name} is rolled back: {}", rollback.text);
-            let problem = Problem::new(ProblemKind::RolledBack, Severity::Warning, text, rollback.next_step);
-            let cause =
-                if rollback.is_configuration { PageCause::K3sConfigRolledBack } else { PageCause::K3sRolledBack };
-            problems.push(Problem {
-                cause: Some(cause),
-                key: Some(rollback.file),
-                ..problem.with_subject(name.as_str())
-            });
+            let cause = if rollback.is_configuration { Cause::K3sConfigRolledBack } else { Cause::K3sRolledBack };
+            let problem = Problem::new(cause, Severity::Warning, text, rollback.next_step);
+            problems.push(Problem { key: Some(rollback.file), ..problem.with_subject(name.as_str()) });
         }
     }
     problems

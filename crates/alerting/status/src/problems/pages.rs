@@ -1,6 +1,7 @@
 //! Reports undelivered pages.
 
-use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, SurveyedNode};
+use super::{CHECK_CONFIG, Problem, Severity, SurveyedNode};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::wire::v1::PageBacklog;
 use zeta_bft_host::dates::parse_unix_ms;
 
@@ -11,7 +12,7 @@ pub(super) fn problems(node: &SurveyedNode, other_problems: &[Problem]) -> Vec<P
     // Without a configuration every page fails, even if its destination is fine.
     let has_no_configuration = other_problems
         .iter()
-        .any(|problem| problem.kind == ProblemKind::Configuration && problem.severity == Severity::Error);
+        .any(|problem| problem.cause == Cause::Configuration && problem.severity == Severity::Error);
     let next_step = if has_no_configuration { CHECK_CONFIG } else { FIX_DESTINATION };
 
     node.undelivered.destinations.iter().map(|backlog| backlog_problem(backlog, next_step)).collect()
@@ -24,6 +25,6 @@ fn backlog_problem(backlog: &PageBacklog, next_step: &str) -> Problem {
         "heartbeat" => "the heartbeat cannot be delivered".to_owned(),
         _ => format!("{count} {pages} undelivered to the {destination}; the oldest is {cause} ({subject})"),
     };
-    let problem = Problem::new(ProblemKind::PagesUndelivered, Severity::Error, text, next_step);
+    let problem = Problem::new(Cause::PagesUndelivered, Severity::Error, text, next_step);
     Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.with_start(parse_unix_ms(since)) }
 }

@@ -1,35 +1,38 @@
 //! Warns of a subject that works while the page about its outage is open, so that a person who was paged does not find
 //! the node healthy between two failures.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use crate::advice;
-use crate::health::{self, Health};
+use crate::health::Health;
 use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_outages::BadSpells;
 use zeta_bft_settings::duration::human_duration;
 
 /// One warning for each subject that works while its page is open, unless its health is already `listed` as a problem.
 pub(crate) fn problems(
     view: &QuorumView,
-    open_pages: &BTreeMap<String, Option<BadSpells>>,
+    open_pages: &BTreeMap<String, u64>,
+    downtimes: &zeta_bft_outages::Downtimes,
     listed: &[Problem],
     setup: &LocalSetup,
     now_ms: u64,
 ) -> Vec<Problem> {
     let seems_healthy = |subject: &SubjectView| {
         let mut own = listed.iter().filter(|problem| problem.subject.as_ref() == Some(&subject.name));
-        health::assess(view, subject).health == Health::Ok && !own.any(|problem| problem.kind.is_health())
+        subject.assessment().health == Health::Ok && !own.any(|problem| problem.cause.is_health())
     };
 
     let mut problems = Vec::new();
     for subject in &view.subjects {
-        if let Some(spells) = open_pages.get(&subject.name)
+        if let Some(from_ms) = open_pages.get(&subject.name)
             && seems_healthy(subject)
         {
-            problems.push(recovering_problem(&subject.name, *spells, setup, now_ms));
+            let ended = downtimes.get(&subject.name).and_then(|downtime| downtime.ended_since(*from_ms));
+            problems.push(recovering_problem(&subject.name, ended.map(|(spells, _)| spells), setup, now_ms));
         }
     }
     problems
@@ -43,7 +46,7 @@ fn recovering_problem(name: &str, spells: Option<BadSpells>, setup: &LocalSetup,
 
     let text = format!("{name} works now, but its page is still open{}", downtime.unwrap_or_default());
     let next_step = format!("The page resolves once {name} stays up. See {}.", advice::log_location(name, setup));
-    Problem::new(ProblemKind::Recovering, Severity::Warning, text, next_step)
+    Problem::new(Cause::Recovering, Severity::Warning, text, next_step)
         .with_subject(name)
         .with_start(spells.map(|spells| spells.since_ms))
 }

@@ -1,7 +1,8 @@
 //! Reports that the rolling restart after a NixOS switch has failed.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
 use crate::rollout::{RESUME, read_failure};
+use zeta_bft_causes::Cause;
 use zeta_bft_host::paths::ServiceManager;
 
 pub(super) fn failed_rollout_problem(node: &SurveyedNode) -> Option<Problem> {
@@ -11,7 +12,7 @@ pub(super) fn failed_rollout_problem(node: &SurveyedNode) -> Option<Problem> {
 
     let reason = read_failure()?;
     let text = "the rollout after the last switch failed, so some units may still run as before";
-    let problem = Problem::new(ProblemKind::RolloutFailed, Severity::Warning, text, RESUME);
+    let problem = Problem::new(Cause::RolloutFailed, Severity::Warning, text, RESUME);
     Some(Problem {
         key: Some("rollout".to_owned()),
         error: Some(reason).filter(|reason| !reason.is_empty()),

@@ -3,12 +3,13 @@
 //! An agent whose timers keep running late says so in a file in its runtime directory. Commands can read these files
 //! even if the warden is too slow to answer.
 
-use super::{Problem, ProblemKind, Severity};
+use super::{Problem, Severity};
 use crate::agreement;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::failure_detector::SelfHealth;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
@@ -89,7 +90,7 @@ pub fn is_slow_node_reported(run_dir: &Path) -> bool {
 /// Puts the advice to reduce the load before `step`, if `problems` say that the node is too slow. Missing reports and
 /// votes are then only a symptom.
 pub(crate) fn prepend_load_advice(problems: &[Problem], step: String) -> String {
-    if problems.iter().any(|problem| problem.kind == ProblemKind::TooSlow) {
+    if problems.iter().any(|problem| problem.cause == Cause::TooSlow) {
         return format!("First reduce the load: the node is too slow, which can cause this. {step}");
     }
     step
@@ -111,7 +112,7 @@ fn problem_from_delays<V: Ord>(delays: Vec<(V, Duration)>) -> Option<Problem> {
     let late = delay.as_millis();
     let limit = SelfHealth::LATE.as_millis();
     let text = format!("this node is too slow: the agents run up to {late} ms late (limit: {limit} ms). {effect}");
-    Some(Problem::new(ProblemKind::TooSlow, severity, text, NEXT_STEP))
+    Some(Problem::new(Cause::TooSlow, severity, text, NEXT_STEP))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Describes a persona whose ticks [often fail](zeta_bft_published::recent_ticks).
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use super::{Problem, Severity, SurveyedNode};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::recent_ticks::FailingTicks;
@@ -18,13 +19,10 @@ pub fn failing_ticks_problem(node: &SurveyedNode, persona: &PersonaId, ticks: &F
 
     let problem = if ticks.is_warning {
         let next_step = format!("See in {log} why the CLI stopped the model, and change its task or prompt.");
-        Problem {
-            key: Some("stopped".to_owned()),
-            ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step)
-        }
+        Problem { key: Some("stopped".to_owned()), ..Problem::new(Cause::Stalled, Severity::Warning, text, next_step) }
     } else {
         let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
-        Problem::new(ProblemKind::TicksFail, Severity::Error, text, next_step)
+        Problem::new(Cause::TicksFail, Severity::Error, text, next_step)
     };
     Problem { error: ticks.error.as_deref().map(untrusted::safe_line), ..problem.with_subject(persona.as_str()) }
 }

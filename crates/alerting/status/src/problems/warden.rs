@@ -1,8 +1,9 @@
 //! The problem of a warden that is down, and the error with which it last exited. The warden leaves that in a file,
 //! because the process that pages for it may not read the system's log.
 
-use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, journal};
+use super::{CHECK_CONFIG, Problem, Severity, journal};
 use serde::{Deserialize, Serialize};
+use zeta_bft_causes::Cause;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
@@ -28,7 +29,7 @@ impl WardenAbsence {
 
         let text = format!("the warden {state}, so nothing is repaired");
         let error = config_error.or_else(|| WardenExitError::read(paths).map(|error| error.line));
-        Problem { error, ..Problem::new(ProblemKind::WardenDown, Severity::Error, text, next_step) }
+        Problem { error, ..Problem::new(Cause::WardenDown, Severity::Error, text, next_step) }
     }
 
     /// Tells the operator how to get the warden back.

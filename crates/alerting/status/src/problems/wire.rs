@@ -1,10 +1,10 @@
 //! A problem as a protobuf message. The fields that only the warden's own pager uses are not sent.
 
-use super::{Problem, ProblemKind, Severity};
-use crate::attention::Attention;
+use super::{Problem, Severity};
 use crate::prospect::{FaultExplanation, RepairProspect};
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::wire::v1::{self, ProblemView};
+use zeta_bft_outages::BadSpells;
 
 impl From<Problem> for ProblemView {
     fn from(problem: Problem) -> Self {
@@ -15,7 +15,7 @@ impl From<Problem> for ProblemView {
         };
 
         Self {
-            kind: serde_json::json!(problem.kind).as_str().expect("a kind has no data").to_owned(),
+            kind: problem.cause.variant_name().to_owned(),
             severity: severity.into(),
             subject: problem.subject,
             text: problem.text,
@@ -42,7 +42,7 @@ impl From<ProblemView> for Problem {
             v1::Severity::Error => Severity::Error,
         };
         let attention = decode_attention(view.attention());
-        let kind = serde_json::from_value(view.kind.into()).unwrap_or(ProblemKind::Other);
+        let cause = Cause::ALL.iter().copied().find(|cause| cause.variant_name() == view.kind).unwrap_or_default();
 
         Self {
             subject: view.subject,
@@ -56,7 +56,7 @@ impl From<ProblemView> for Problem {
             is_crash_loop: view.is_crash_loop,
             prospect: view.prospect.map(Into::into),
             earlier_spells: view.earlier.map(|v1::Spells { since_ms, down_ms }| BadSpells { since_ms, down_ms }),
-            ..Self::new(kind, severity, view.text, "")
+            ..Self::new(cause, severity, view.text, "")
         }
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn every_kind_severity_and_attention_round_trips() {
         let attentions = Attention::ALL.iter().copied().map(Some).chain([None]).cycle();
-        for ((kind, severity), attention) in ProblemKind::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
+        for ((kind, severity), attention) in Cause::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
             let problem = Problem { attention, ..Problem::new(*kind, *severity, "text", "next step") };
             assert_eq!(Problem::from(ProblemView::from(problem.clone())), problem);
         }
@@ -116,6 +116,6 @@ mod tests {
     fn a_problem_with_a_newer_wardens_values_is_listed_as_a_warning() {
         let view = ProblemView { kind: "FromANewerWarden".into(), severity: 99, attention: 99, ..Default::default() };
         let problem = Problem::from(view);
-        assert_eq!((problem.kind, problem.severity, problem.attention), (ProblemKind::Other, Severity::Warning, None));
+        assert_eq!((problem.cause, problem.severity, problem.attention), (Cause::Other, Severity::Warning, None));
     }
 }

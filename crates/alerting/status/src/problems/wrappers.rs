@@ -1,12 +1,11 @@
 //! Reports problems found in the wrappers' status files: a changed CLI, a persona that makes no progress, or skipped
 //! or failing ticks.
 
-use super::{Problem, ProblemKind, Severity, SurveyedNode, disk, ticks};
-use crate::attention::Attention;
+use super::{Problem, Severity, SurveyedNode, disk, ticks};
 use zeta_bft_alerter::rules::DAMAGED;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::settings_note::{
@@ -54,10 +53,7 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
             current_platform().apply_config_advice()
         );
         let text = format!("{name}'s `when` or `progress` command fails");
-        Problem {
-            error: Some(error.clone()),
-            ..Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
-        }
+        Problem { error: Some(error.clone()), ..Problem::new(Cause::CheckFails, Severity::Warning, text, next_step) }
     });
     let table = current_platform().persona_table_name(name);
     let idle = notes.idle.map(|idle| {
@@ -65,7 +61,7 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
             IdleReason::NoWork => NO_ACTION.to_owned(),
             IdleReason::DailyLimit => raise_limits_advice(&table),
         };
-        Problem::new(ProblemKind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
+        Problem::new(Cause::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
     let is_spent = notes.is_at_cost_limit || notes.spent_limit.is_some();
     let cost = is_spent.then(|| cost_limit_problem(name.as_str(), notes.spent_limit, &table));
@@ -93,19 +89,19 @@ fn stall_problem(name: &PersonaId, stall: Stall, notes: &WrapperNotes) -> Proble
     };
     Problem {
         error,
-        ..Problem::new(ProblemKind::Stalled, Severity::Warning, format!("{name} is stalled: {stall}{cause}"), next_step)
+        ..Problem::new(Cause::Stalled, Severity::Warning, format!("{name} is stalled: {stall}{cause}"), next_step)
     }
 }
 
 fn no_output_notice(name: &PersonaId, no_output: SilentTick) -> Option<Problem> {
     let text = format!("{name}: {}", no_output.text(clock::unix_ms())?);
     let next_step = "No action is needed. A CLI may print nothing while its model thinks or a command runs.";
-    Some(Problem::new(ProblemKind::NoOutput, Severity::Notice, text, next_step).with_start(Some(no_output.since_ms)))
+    Some(Problem::new(Cause::NoOutput, Severity::Notice, text, next_step).with_start(Some(no_output.since_ms)))
 }
 
 /// Replaces the next step of a stall if the persona's disk was full. That file system may have no page of its own.
 fn with_full_disk_advice(problem: Problem, notes: &WrapperNotes) -> Problem {
-    if problem.kind != ProblemKind::Stalled || !notes.is_disk_full {
+    if problem.cause != Cause::Stalled || !notes.is_disk_full {
         return problem;
     }
     let next_step = "Its home, `working_dir` or /tmp was on a full disk. Free disk space or inodes (`df -h`, `df -i`).";
@@ -117,7 +113,7 @@ fn silent_cli_problem(name: &PersonaId) -> Problem {
         format!("{name}'s CLI has printed no event in the first 5 min of a tick, which runs on until tick_limit");
     let next_step =
         "Check the host's load. Then run the CLI as the persona's user, and check its hooks and MCP servers.";
-    Problem { key: Some("silent".to_owned()), ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step) }
+    Problem { key: Some("silent".to_owned()), ..Problem::new(Cause::Stalled, Severity::Warning, text, next_step) }
 }
 
 fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
@@ -126,7 +122,7 @@ fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
     Problem {
         key: Some("unloaded".to_owned()),
         error: Some(error.to_owned()),
-        ..Problem::new(ProblemKind::SettingsDamaged, Severity::Warning, text, next_step)
+        ..Problem::new(Cause::SettingsDamaged, Severity::Warning, text, next_step)
     }
 }
 
@@ -136,14 +132,14 @@ pub fn cost_limit_problem(name: &str, spent: Option<SpentLimit>, table: &str) ->
     if let Some(limit @ SpentLimit::Unmeasured(usage)) = spent {
         let next_step = format!("{}, then {}.", usage.remedy_text(table), current_platform().apply_config_advice());
         let problem =
-            Problem::new(ProblemKind::Idle, Severity::Warning, format!("{name} runs no model: {limit}"), next_step);
-        return Problem { attention: Some(Attention::Needed), ..problem.with_page_cause(PageCause::CostLimit) };
+            Problem::new(Cause::CostLimit, Severity::Warning, format!("{name} runs no model: {limit}"), next_step);
+        return Problem { attention: Some(Attention::Needed), ..problem };
     }
 
     let amount = spent.map_or_else(|| "its cost_usd_per_day".to_owned(), |spent| spent.to_string());
     let text = format!("{name} has spent {amount}; ticks resume at 00:00 UTC");
-    let problem = Problem::new(ProblemKind::Idle, Severity::Notice, text, raise_limits_advice(table));
-    Problem { attention: Some(Attention::IfUnintended), ..problem.with_page_cause(PageCause::CostLimit) }
+    let problem = Problem::new(Cause::CostLimit, Severity::Notice, text, raise_limits_advice(table));
+    Problem { attention: Some(Attention::IfUnintended), ..problem }
 }
 
 fn raise_limits_advice(table: &str) -> String {
@@ -167,8 +163,7 @@ fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
         (text, RUN_THE_CALL.to_owned())
     };
 
-    let problem =
-        Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_start(Some(calls.since_ms));
+    let problem = Problem::new(Cause::Stalled, Severity::Warning, text, next_step).with_start(Some(calls.since_ms));
     Problem { key: Some("calls".to_owned()), error: Some(calls.call.clone()), ..problem }
 }
 
@@ -188,7 +183,7 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
     };
     let problem = |kind, severity, key: &str, next_step: &str| Problem {
         key: Some(key.to_owned()),
-        affected_items: if kind == ProblemKind::SettingsDamaged { vec![note.files.clone()] } else { Vec::new() },
+        affected_items: if kind == Cause::SettingsDamaged { vec![note.files.clone()] } else { Vec::new() },
         ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{resume_advice}"))
             .with_subject(name.as_str())
     };
@@ -196,26 +191,26 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
     match note.stage {
         SettingsStage::Loosened { .. } => {
             let next_step = "Put the restriction back, or accept the change. This warning ends after a day.";
-            problem(ProblemKind::SettingsLoosened, Severity::Warning, "loosened", next_step)
+            problem(Cause::SettingsLoosened, Severity::Warning, "loosened", next_step)
         }
         SettingsStage::AwaitsVotes => {
             let next_step = format!("To restore the settings yourself, run {command}.");
-            problem(ProblemKind::BadUpdate, Severity::Warning, "settings", &next_step)
+            problem(Cause::BadUpdate, Severity::Warning, "settings", &next_step)
         }
         SettingsStage::AwaitsApproval
         | SettingsStage::IsShared
         | SettingsStage::MayLoosen
         | SettingsStage::OtherFileLoosened => {
-            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, &approve_advice)
+            problem(Cause::SettingsDamaged, Severity::Warning, DAMAGED, &approve_advice)
         }
-        SettingsStage::PutBack => problem(ProblemKind::SettingsDamaged, Severity::Warning, "put_back", &approve_advice),
+        SettingsStage::PutBack => problem(Cause::SettingsDamaged, Severity::Warning, "put_back", &approve_advice),
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
-            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
+            problem(Cause::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
         }
         SettingsStage::Restored { slot, was_exposed, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
-            let restored = |next_step| problem(ProblemKind::SettingsRestored, Severity::Notice, &key, next_step);
+            let restored = |next_step| problem(Cause::SettingsRestored, Severity::Notice, &key, next_step);
             if !was_exposed {
                 return restored("Check the rejected file for any change that you want to keep.");
             }
@@ -232,8 +227,8 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
 
 fn cli_change_problem(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {
     let (kind, severity) = match change.stage {
-        CliChangeStage::FailsOnTrial => (ProblemKind::BadUpdate, Severity::Warning),
-        _ => (ProblemKind::CliChanged, Severity::Notice),
+        CliChangeStage::FailsOnTrial => (Cause::BadUpdate, Severity::Warning),
+        _ => (Cause::CliChanged, Severity::Notice),
     };
     let next_step = match change.stage {
         CliChangeStage::OnTrial { .. } | CliChangeStage::RolledBack { .. } => NO_ACTION.to_owned(),

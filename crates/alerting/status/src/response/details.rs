@@ -31,7 +31,7 @@ pub struct SubjectDetails {
     /// Whether the reader is root. To another user, the journal may only seem empty.
     pub is_root: bool,
     pub is_frozen: bool,
-    /// When the unit stopped being active, in Unix milliseconds.
+    /// When a stopped or held unit stopped being active, in Unix milliseconds.
     pub down_since_ms: Option<u64>,
     pub finding: Option<QuorumFinding>,
     /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
@@ -43,6 +43,12 @@ pub struct SubjectDetails {
     pub receipts: Option<Vec<HistoryEntry>>,
 }
 
+impl SubjectDetails {
+    pub(super) fn unwritable_disk(&self) -> Option<&UnwritableDisk> {
+        self.probed_run.as_ref()?.disk.as_ref()
+    }
+}
+
 /// A persona's ticks. Ages are in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct TickDetails {
@@ -52,8 +58,6 @@ pub struct TickDetails {
     pub has_last_failed: Option<bool>,
     /// The last tick, if it failed.
     pub failure: Option<RunDetails>,
-    /// When the ticks began to fail, in Unix milliseconds.
-    pub failing_since_ms: Option<u64>,
 }
 
 /// A tick, or a run of a unit.
@@ -67,8 +71,17 @@ pub struct RunDetails {
     pub error_line_kind: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub port_holder: Option<String>,
+    pub disk: Option<UnwritableDisk>,
     /// The end of its log, if the reader may see that.
     pub last_lines: Vec<String>,
+}
+
+/// A full or read-only disk on which a running service has a file open for writing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnwritableDisk {
+    /// Such as `/srv is full`.
+    pub text: String,
+    pub next_step: String,
 }
 
 /// What the error line of a run is.

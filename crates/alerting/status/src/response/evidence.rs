@@ -3,7 +3,7 @@
 use super::AssessedSituation;
 use super::details::{K3sChange, QuorumFinding, QuotedLineKind, RunDetails, TickDetails};
 use crate::health::Health;
-use crate::problems::ProblemKind;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
@@ -28,6 +28,8 @@ pub struct FaultEvidence {
     pub exit_code: Option<i32>,
     pub signal: Option<i32>,
     pub port_holder: Option<String>,
+    /// The disk to which a running service cannot write, such as `/srv is full`.
+    pub disk: Option<String>,
     /// The end of the failed run's log. No page or brief has it.
     pub last_lines: Vec<String>,
     pub ticks: Option<TickDetails>,
@@ -78,6 +80,7 @@ impl FaultEvidence {
             exit_code,
             signal,
             port_holder: run.port_holder,
+            disk: details.unwritable_disk().map(|disk| untrusted::safe_line(&disk.text)),
             last_lines: details.probed_run.clone().map_or(run.last_lines, |probed| probed.last_lines),
             ticks: details.ticks.clone(),
             notes: details.notes.clone(),
@@ -122,7 +125,7 @@ impl<'a> AssessedSituation<'a> {
         }
 
         let run = self.details.failed_run.clone()?;
-        let is_down_unseen = subject.pid.is_none() && self.find_problem(ProblemKind::NoQuorum).is_some();
+        let is_down_unseen = subject.pid.is_none() && self.find_problem(Cause::NoQuorum).is_some();
         if self.assessment.has_exited(subject) || is_down_unseen || self.assessment.reason == Some(Reason::AutoRestart)
         {
             return Some(run);

@@ -17,6 +17,7 @@ closed_set!(
         Log = "Log",
         Exit = "Exit",
         Port = "Port",
+        Disk = "Disk",
         Changed = "Changed",
         WayBack = "Way back",
         Ticks = "Ticks",
@@ -70,7 +71,7 @@ impl FaultResponse {
         match label {
             LineLabel::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
             LineLabel::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
-            LineLabel::Since => self.span.map(|span| span.since_text(now_ms)),
+            LineLabel::Since => self.span.map(|span| crate::span::since_text(span, now_ms)),
             LineLabel::Error | LineLabel::LastLine if label != LineLabel::for_quote(evidence.is_last_line) => None,
             LineLabel::Error | LineLabel::LastLine => {
                 error_text(evidence.error_line.as_deref(), evidence.is_error_unread)
@@ -80,6 +81,7 @@ impl FaultResponse {
                 evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.signal_text())
             }
             LineLabel::Port => evidence.port_holder.clone(),
+            LineLabel::Disk => evidence.disk.clone(),
             LineLabel::Ticks => evidence.ticks_text(),
             LineLabel::Output => evidence.notes.no_output?.text(now_ms),
             LineLabel::Timeout => evidence.notes.timeout.as_ref().map(timeout_text),

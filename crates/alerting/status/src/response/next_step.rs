@@ -1,14 +1,13 @@
 //! Decides whether a person must act, and the next step. The first case that applies gives both.
 
 use super::{AssessedSituation, remedy, tried};
-use crate::attention::Attention;
 use crate::health::Health;
-use crate::problems::{Problem, ProblemKind, slowness};
-use crate::span::OutageSpan;
+use crate::problems::{Problem, slowness};
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::prospect::Instruction;
+use zeta_bft_outages::OutageSpan;
 
 /// What the operator should do next, with the agents' finding that leads to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +36,7 @@ pub(super) fn decide_attention_and_step(assessed: AssessedSituation<'_>) -> (Opt
 
 /// Whether a person must act, and the step that follows any advice in the agents' finding.
 ///
-/// A frozen unit, a lost quorum, a missing vote, an underlying problem or a stopped executor decides both, in that
+/// A frozen unit, a lost quorum, a missing vote, an underlying problem, a full disk or a stopped executor decides both, in that
 /// order. Otherwise the step comes from the fault's cause and the repair's prospect.
 fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<Attention>, Option<String>) {
     let AssessedSituation { situation, assessment, .. } = assessed;
@@ -47,11 +46,11 @@ fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<At
         return (Some(Attention::IfUnintended), remedy::remedy_text(assessed));
     }
     if assessment.health == Health::Unknown
-        && let Some(no_quorum) = assessed.find_problem(ProblemKind::NoQuorum)
+        && let Some(no_quorum) = assessed.find_problem(Cause::NoQuorum)
     {
         return copy_from(no_quorum);
     }
-    if situation.page.is_some_and(|page| matches!(page.cause, PageCause::NoVote | PageCause::Equivocation)) {
+    if situation.page.is_some_and(|page| matches!(page.cause, Cause::NoVote | Cause::Equivocation)) {
         return (
             Some(Attention::Needed),
             assessed.missing_vote_problem().and_then(|problem| problem.next_step.clone()),
@@ -59,6 +58,10 @@ fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<At
     }
     if let Some(problem) = assessed.underlying {
         return if has_finding { (Some(problem.attention()), None) } else { copy_from(problem) };
+    }
+    if let Some(disk) = assessed.details.unwritable_disk() {
+        let step = format!("The disk at {}, so a restart may fail. {}", disk.text, disk.next_step);
+        return (Some(Attention::Needed), Some(zeta_bft_untrusted::printable_line(&step)));
     }
     if let Some(executor) = assessed.executor_down_problem() {
         return copy_from(executor);
@@ -75,7 +78,7 @@ fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<At
         Some(Instruction::AfterCause(step)) => usual_step(Some(step.clone())),
         None => usual_step(None),
     };
-    let is_symptom = assessed.listing.is_some_and(|(kind, _)| kind == ProblemKind::Unknown);
+    let is_symptom = assessed.listing.is_some_and(|(kind, _)| kind == Cause::Unknown);
     let step = step.map(|step| if is_symptom { slowness::prepend_load_advice(situation.problems, step) } else { step });
 
     let attention = needed_attention(assessed, step.is_some() || has_finding);
@@ -102,7 +105,7 @@ fn needed_attention(assessed: AssessedSituation<'_>, has_step: bool) -> Option<A
     }
 
     let (kind, severity) = assessed.listing?;
-    Some(situation.prospect.attention.unwrap_or(Attention::default_for(kind, severity)))
+    Some(situation.prospect.attention.unwrap_or(crate::problems::usual_attention(kind, severity)))
 }
 
 impl<'a> AssessedSituation<'a> {
@@ -117,7 +120,7 @@ impl<'a> AssessedSituation<'a> {
         self.situation
             .problems
             .iter()
-            .find(|problem| problem.kind == ProblemKind::Agent && problem.key.as_deref() == Some(persona))
+            .find(|problem| problem.cause == Cause::Agent && problem.key.as_deref() == Some(persona))
     }
 
     /// The step that brings back the agents whose votes the subject's repair lacks.
@@ -126,7 +129,7 @@ impl<'a> AssessedSituation<'a> {
         if !lacks_votes {
             return None;
         }
-        self.find_problem(ProblemKind::TooFewVotes)?.next_step.clone()
+        self.find_problem(Cause::TooFewVotes)?.next_step.clone()
     }
 
     /// The command that restores a persona's CLI, if zeta-bft will not roll it back.
@@ -139,7 +142,7 @@ impl<'a> AssessedSituation<'a> {
             return None;
         }
 
-        let step = self.find_problem(ProblemKind::BadUpdate)?.next_step.clone()?;
+        let step = self.find_problem(Cause::BadUpdate)?.next_step.clone()?;
         let since_ms = self.span().map_or(u64::MAX, OutageSpan::start_ms);
         let receipts = self.details.receipts.as_deref().unwrap_or_default();
         if tried::has_failed_rollback(receipts, since_ms..u64::MAX, self.situation.setup) {

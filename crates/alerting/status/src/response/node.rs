@@ -3,13 +3,12 @@
 //! A listed problem has those already. The others show only in the protocol core's facts, and get theirs here.
 
 use crate::advice;
-use crate::attention::Attention;
 use crate::overview::NodeOverview;
-use crate::problems::{Problem, ProblemKind, Severity, fleet};
+use crate::problems::{Problem, Severity, fleet};
 use std::time::Duration;
 use zeta_bft_alerter::DuePage;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_settings::duration::human_duration;
 
@@ -24,12 +23,15 @@ pub(crate) enum PageConcern {
 /// Finds or builds the problem that `page` is about.
 pub(crate) fn find_page_concern(
     page: &DuePage,
-    cause: PageCause,
+    cause: Cause,
     overview: &NodeOverview,
     facts: &WardenFacts,
     now_ms: u64,
 ) -> PageConcern {
-    use PageCause::*;
+    use Cause::{
+        Dissent, Equivocation, FleetProcess, Journal, JournalWaits, MassAccusation, NoQuorum, NoVote, Other,
+        StillStopped,
+    };
 
     let is_paged = |problem: &&Problem| problem.to_listed_problem().is_some_and(|listed| listed.topic == page.topic);
     if let Some(listed) = overview.problems.iter().find(is_paged) {
@@ -38,7 +40,7 @@ pub(crate) fn find_page_concern(
 
     let name = page.topic.subject_or_node();
     let is_of_node = page.topic.subject.is_none();
-    let lasted = Duration::from_millis(now_ms.saturating_sub(page.since_ms));
+    let lasted = Duration::from_millis(now_ms.saturating_sub(page.span.since_ms));
 
     PageConcern::Problem(match cause {
         JournalWaits => {
@@ -62,29 +64,18 @@ pub(crate) fn find_page_concern(
         },
 
         FleetProcess => error_problem(fleet::SILENT_PROCESS, "Check zeta-bft-fleet.service."),
-        FleetUnreachable | FleetBreaker | FleetSlotStuck | FleetStale | FleetCredential | FleetEtcdMember
-        | FleetEtcdAlarm => fleet_alert_problem(cause, facts).unwrap_or_else(|| unlisted_problem(cause)),
-
-        NoQuorum | CpuTimeUnknown | KeptFromAnswering | NotAsked | Unheard | Aborted | ApprovalWanted | BudgetSpent
-        | LadderPage | LadderSpent | CrashLoop | StillDown | Unconfirmed | Environment | Failing | WantsHuman
-        | CopiedAside | LeftStopped | RunbookApproval | RunbookFailed | RunbookUndoFailed | FleetWait
-        | FleetCertificate => return PageConcern::Subject(subject_problem(overview, name)),
-
-        Journal | ConfigInvalid | JournalLost | WardenDown | ExecutorDown | CollectorDown | DiskFull | TooSlow
-        | PagesUndelivered | Credential | CheckFails | TicksFail | Stalled | CostLimit | Settings | PostsUnstaffed
-        | FewVendors | EvictionNear | NodeCondition | Workload | PodsUnreadable | K3sConfig | K3sConfigRolledBack
-        | K3sRolledBack | ClusterDns | K3sTunnel | K3sPeer | CrashesOften | MutualAccusation | UncleanBoot
-        | DiskLow | DiskReadOnly | UnitFailed => unlisted_problem(cause),
+        _ if page.topic.outage_subject().is_some() => return PageConcern::Subject(subject_problem(overview, name)),
+        _ => fleet_alert_problem(cause, facts).unwrap_or_else(|| unlisted_problem(cause)),
     })
 }
 
 fn error_problem(text: impl Into<String>, next_step: &str) -> Problem {
-    Problem::new(ProblemKind::Other, Severity::Error, text, next_step)
+    Problem::new(Cause::Other, Severity::Error, text, next_step)
 }
 
 /// The fallback for a page whose problem is missing from the list. That should not happen, because the alerter raises
 /// such a cause only from the list.
-fn unlisted_problem(cause: PageCause) -> Problem {
+fn unlisted_problem(cause: Cause) -> Problem {
     error_problem(format!("a problem with the cause {cause} has paged, and is not listed"), "See `zeta-bft status`.")
 }
 
@@ -94,10 +85,10 @@ fn subject_problem(overview: &NodeOverview, name: &str) -> Problem {
         return problem.clone();
     }
 
-    let no_quorum = overview.problems.iter().find(|problem| problem.kind == ProblemKind::NoQuorum);
+    let no_quorum = overview.problems.iter().find(|problem| problem.cause == Cause::NoQuorum);
     let next_step = no_quorum.and_then(|problem| problem.next_step.clone());
     let next_step = next_step.unwrap_or_else(|| format!("See `zeta-bft explain {name}`."));
-    Problem::new(ProblemKind::Unknown, Severity::Warning, format!("{name} is not shown to work"), next_step)
+    Problem::new(Cause::Unknown, Severity::Warning, format!("{name} is not shown to work"), next_step)
         .with_subject(name)
 }
 
@@ -109,7 +100,7 @@ fn with_short_next_step(journal: &Problem) -> Problem {
 /// The problem that lists an agent's vote, or else its unit.
 fn agent_problem(name: &str, overview: &NodeOverview) -> Problem {
     let is_of_vote =
-        |problem: &&Problem| problem.kind == ProblemKind::Agent && problem.key.as_deref() == Some(persona_name(name));
+        |problem: &&Problem| problem.cause == Cause::Agent && problem.key.as_deref() == Some(persona_name(name));
     overview.problems.iter().find(is_of_vote).cloned().unwrap_or_else(|| subject_problem(overview, name))
 }
 
@@ -142,7 +133,7 @@ fn dissent_problem(agent: &str, facts: &WardenFacts) -> Problem {
         "Compare the reports in `zeta-bft explain {}`, and check that agent with `zeta-bft doctor`.",
         subjects.first().unwrap_or(&agent)
     );
-    Problem::new(ProblemKind::Agent, Severity::Warning, text, next_step)
+    Problem::new(Cause::Agent, Severity::Warning, text, next_step)
 }
 
 fn persona_name(agent: &str) -> &str {
@@ -151,7 +142,7 @@ fn persona_name(agent: &str) -> &str {
 
 /// The problem for the fleet's alert with this cause. It has no next step, because the fleet process writes its advice
 /// into the text.
-fn fleet_alert_problem(cause: PageCause, facts: &WardenFacts) -> Option<Problem> {
-    let alert = facts.fleet.as_ref()?.alerts.iter().find(|alert| alert.cause == cause)?;
+fn fleet_alert_problem(cause: Cause, facts: &WardenFacts) -> Option<Problem> {
+    let alert = facts.fleet.as_ref()?.alerts.iter().find(|alert| Cause::from(alert.cause) == cause)?;
     Some(Problem { next_step: None, ..error_problem(&alert.text, "") })
 }

@@ -1,15 +1,14 @@
 //! Says what was observed of a subject: in the problem list, and in the headline of a page.
 
 use super::{AssessedSituation, PageInDelivery, SubjectSituation};
-use crate::attention::Attention;
 use crate::health::{FirstTick, Health, HealthAssessment};
 use crate::outage::OutageHeadline;
-use crate::problems::{ProblemKind, Severity};
+use crate::problems::Severity;
 use crate::prospect::FaultExplanation;
 use crate::wording;
+use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_published::settings_note::RestrictionExposure;
 
 /// The headline of a page.
@@ -52,7 +51,7 @@ impl ObservedOutage {
                 ..OutageHeadline::for_subject(view, subject, assessment, page.cause)
             }
         };
-        Some(Self { outage, cause: outage_cause(assessed), is_up_again: is_up && page.cause != PageCause::CrashLoop })
+        Some(Self { outage, cause: outage_cause(assessed), is_up_again: is_up && page.cause != Cause::CrashLoop })
     }
 }
 
@@ -92,7 +91,7 @@ impl<'a> AssessedSituation<'a> {
     /// The warden's explanation, unless the agents see the subject work or start.
     fn explanation(self) -> Option<&'a FaultExplanation> {
         let (kind, _) = self.listing?;
-        if !kind.is_health() || kind == ProblemKind::NoGoodTick {
+        if !kind.is_health() || kind == Cause::NoGoodTick {
             return None;
         }
         self.situation.prospect.explanation.as_ref()
@@ -103,30 +102,30 @@ impl<'a> AssessedSituation<'a> {
 pub(super) fn listed_kind_and_severity(
     situation: SubjectSituation<'_>,
     assessment: HealthAssessment,
-) -> Option<(ProblemKind, Severity)> {
+) -> Option<(Cause, Severity)> {
     let SubjectSituation { view, subject, prospect, .. } = situation;
     let is_repair_idle = wording::is_repair_idle(subject);
     let is_explained = prospect.explanation.is_some();
 
     Some(match (assessment.health, assessment.first_tick) {
-        (Health::Ok, _) if is_repair_idle && prospect.repair.is_some() => (ProblemKind::Repair, Severity::Notice),
+        (Health::Ok, _) if is_repair_idle && prospect.repair.is_some() => (Cause::Repair, Severity::Notice),
         (Health::Ok, _) if is_repair_idle => return None,
-        (_, Some(FirstTick::Running)) if is_repair_idle => (ProblemKind::Starting, Severity::Notice),
-        (Health::Ok, _) | (_, Some(FirstTick::Running)) => (ProblemKind::Repair, Severity::Warning),
-        (_, Some(FirstTick::Failed)) => (ProblemKind::NoGoodTick, Severity::Error),
-        (Health::Blocked, _) if assessment.awaits_cli() => (ProblemKind::NoGoodTick, Severity::Warning),
-        (Health::Failing, _) => (ProblemKind::Failing, Severity::Error),
-        (Health::Blocked, _) => (ProblemKind::Blocked, Severity::Warning),
+        (_, Some(FirstTick::Running)) if is_repair_idle => (Cause::Starting, Severity::Notice),
+        (Health::Ok, _) | (_, Some(FirstTick::Running)) => (Cause::Repair, Severity::Warning),
+        (_, Some(FirstTick::Failed)) => (Cause::NoGoodTick, Severity::Error),
+        (Health::Blocked, _) if assessment.awaits_cli() => (Cause::NoGoodTick, Severity::Warning),
+        (Health::Failing, _) => (Cause::Failing, Severity::Error),
+        (Health::Blocked, _) => (Cause::Blocked, Severity::Warning),
         // The agents report it as stopped or cannot vote, but the warden knows that it is down.
-        (Health::Stopped, _) if is_explained => (ProblemKind::Failing, Severity::Error),
+        (Health::Stopped, _) if is_explained => (Cause::Failing, Severity::Error),
         (Health::Unknown, _)
             if is_explained && (view.vendors_live < view.threshold || subject.kind == KindName::Agent) =>
         {
-            (ProblemKind::Failing, Severity::Error)
+            (Cause::Failing, Severity::Error)
         }
-        (Health::Stopped, _) if assessment.is_declared_stopped(subject) => (ProblemKind::Stopped, Severity::Notice),
-        (Health::Stopped, _) => (ProblemKind::Stopped, Severity::Warning),
-        (Health::Unknown, _) => (ProblemKind::Unknown, Severity::Warning),
+        (Health::Stopped, _) if crate::site::is_declared_stopped(subject) => (Cause::Stopped, Severity::Notice),
+        (Health::Stopped, _) => (Cause::Stopped, Severity::Warning),
+        (Health::Unknown, _) => (Cause::Unknown, Severity::Warning),
     })
 }
 
@@ -150,12 +149,12 @@ fn health_summary(assessed: AssessedSituation<'_>) -> String {
         && prospect.attention == Some(Attention::NotYet);
 
     match (assessed.explanation(), listing) {
-        (Some(explanation), Some((ProblemKind::Unknown, _))) => format!("{name}: health unknown: {}", explanation.text),
+        (Some(explanation), Some((Cause::Unknown, _))) => format!("{name}: health unknown: {}", explanation.text),
         (Some(explanation), Some((kind, _))) => format!("{name}: {kind}: {}", explanation.text),
         (_, Some(_)) if assessment.health == Health::Ok && assessment.asks_for_person() => {
             format!("{name}: works, but needs attention ({} vendors agree)", assessment.vendors)
         }
-        (_, Some((ProblemKind::Unknown, _))) if awaits_known_fix => {
+        (_, Some((Cause::Unknown, _))) if awaits_known_fix => {
             format!("{name}: a check fails, and its repair is planned")
         }
         _ => wording::health_headline(subject, assessment),

@@ -4,8 +4,8 @@ use super::details::SubjectDetails;
 use super::{AssessedSituation, SubjectSituation};
 use crate::advice::{log_location, missing_unit_advice, systemctl_phrase};
 use crate::health::{FirstTick, Health};
-use crate::problems::ProblemKind;
 use crate::site::{LocalSetup, unmask_command};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
@@ -31,8 +31,7 @@ pub(super) fn remedy_text(assessed: AssessedSituation<'_>) -> Option<String> {
         && (assessment.asks_for_person() || assessed.situation.prospect.instruction.is_some());
 
     // If a missing CLI has a saved copy, it differs from that copy, and so is listed as changed.
-    let has_saved_cli =
-        assessed.find_problem(ProblemKind::BadUpdate).or(assessed.find_problem(ProblemKind::CliChanged)).is_some();
+    let has_saved_cli = assessed.find_problem(Cause::BadUpdate).or(assessed.find_problem(Cause::CliChanged)).is_some();
 
     Some(match (assessment.health, assessment.reason) {
         (Health::Ok, _)
@@ -111,7 +110,7 @@ fn blocked_persona_advice(assessed: AssessedSituation<'_>, reason: Reason) -> St
     if reason == Reason::Setup {
         let obstacle = details.notes.obstacle.map(|obstacle| setup_obstacle_advice(obstacle, &subject.name, setup));
         // The warden reads the notes a moment after the agents have reported the tick.
-        let listed = || assessed.find_problem(ProblemKind::SettingsDamaged)?.next_step.clone();
+        let listed = || assessed.find_problem(Cause::SettingsDamaged)?.next_step.clone();
         if let Some(step) = obstacle.or_else(|| details.settings_advice.clone()).or_else(listed) {
             return step;
         }
@@ -191,7 +190,7 @@ fn block_reason_advice(assessed: AssessedSituation<'_>, reason: Reason) -> Strin
         Reason::DiskFull => {
             let block = problems
                 .iter()
-                .find(|problem| problem.kind == ProblemKind::Disk && problem.subject.as_deref() == Some(persona));
+                .find(|problem| problem.cause == Cause::Disk && problem.subject.as_deref() == Some(persona));
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
                 None if details.notes.is_disk_full || !details.notes.full_disks.is_empty() => {

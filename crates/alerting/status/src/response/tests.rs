@@ -9,29 +9,28 @@ mod example;
 mod excuses;
 mod node_pages;
 
-use crate::attention::Attention;
 use crate::page_text::{PageField, PageLayout, PageText};
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::problems::{Problem, Severity};
 use crate::response::details::{RunDetails, SubjectDetails, TickDetails};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
+use zeta_bft_alerter::rules::RuleSelector;
+use zeta_bft_causes::{Attention, Cause, EndEvidence};
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
     NextAction, PlannedRepair, RepairObstacle, RestartBlocker, SubjectHealth,
 };
 
-fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
+fn pages() -> impl Iterator<Item = (&'static str, (Cause, PageText))> {
     let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
     of_subjects.chain(node_pages::pages())
 }
 
-fn lines(cause: PageCause, page: &PageText) -> Vec<String> {
+fn lines(cause: Cause, page: &PageText) -> Vec<String> {
     page.lines(PageLayout { headline_prefix: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
 }
 
@@ -143,10 +142,9 @@ fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
         insta::assert_snapshot!("gallery", gallery);
     });
 
-    let of_outages = PageCause::ALL
-        .iter()
-        .filter(|cause| RuleSelector::new(**cause, true).end_evidence() == EndEvidence::SubjectWorks);
-    assert_eq!(Vec::from_iter(of_outages.filter(|cause| !causes.contains(cause))), [&PageCause::Other; 0]);
+    let of_outages =
+        Cause::ALL.iter().filter(|cause| RuleSelector::new(**cause, true).end_evidence() == EndEvidence::SubjectWorks);
+    assert_eq!(Vec::from_iter(of_outages.filter(|cause| !causes.contains(cause))), [&Cause::Other; 0]);
 }
 
 #[test]
@@ -168,7 +166,7 @@ fn no_page_is_changed_by_another_volume_that_is_nearly_full() {
     for (title, mut example) in cases::all() {
         let (_, alone) = example.page();
         example.others.push(Problem::new(
-            ProblemKind::DiskLow,
+            Cause::DiskLow,
             Severity::Notice,
             "the disk at /srv is 97.5% full",
             "Free it.",

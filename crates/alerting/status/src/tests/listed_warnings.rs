@@ -1,10 +1,11 @@
 //! Warnings in the list of problems.
 
 use super::*;
+use zeta_bft_causes::Cause;
 
 fn workload_warning(key: &str) -> problems::Problem {
     let warning = Warning { key: key.into(), text: key.into(), page: true, ..Warning::default() };
-    warnings::warning_problem(&warning, PageCause::Workload, &subject("k3s"))
+    warnings::warning_problem(&warning, Cause::Workload, &subject("k3s"))
 }
 
 #[test]
@@ -38,10 +39,9 @@ fn a_warning_degrades_the_node_but_no_subject() {
 
 #[test]
 fn only_the_agents_own_warnings_wait_for_their_check() {
-    for &cause in PageCause::ALL {
-        let is_warning = PageCause::WARNINGS.contains(&cause) || PageCause::NODE_WARNINGS.contains(&cause);
+    for &cause in Cause::ALL {
+        let is_warning = cause.is_subject_warning() || cause.is_from_node_watch();
 
         assert_eq!(RuleSelector::new(cause, true).end_evidence() == EndEvidence::Checked, is_warning, "{cause}");
-        assert_eq!(warnings::problem_kind(cause) != problems::ProblemKind::Other, is_warning, "{cause}");
     }
 }

@@ -1,6 +1,7 @@
 //! What is listed and paged while agents are absent.
 
 use super::*;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectPolicy;
 
 /// The agents of lior and vera are silent.
@@ -17,22 +18,25 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
         name: subject(&format!("{name}/agent")),
         kind: SubjectKind::Agent(persona(name)),
         health,
+        outage: None,
         ..facts_with(NextAction::Nothing).subjects.remove(0)
     };
     let stopped = facts::SubjectHealth::Stopped { is_own_stop: true };
     let subjects = vec![agent("lior", stopped), agent("vera", facts::SubjectHealth::Unseen)];
 
     let tracker = tracker();
-    tracker.set_facts(WardenFacts { subjects, ..WardenFacts::default() });
-    tracker.set_problem_starts(zeta_bft_alerter::ProblemStarts {
-        outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
-        problems: [(Topic::for_node("no_quorum"), 2000)].into(),
+    set_facts(&tracker, WardenFacts { subjects, ..WardenFacts::default() });
+    tracker.set_page_state(zeta_bft_alerter::PageState {
+        problem_starts: [
+            (Topic { subject: Some("lior/agent".into()), ..Topic::for_node(Cause::StillStopped) }, 1000),
+            (Topic::for_node(Cause::NoQuorum), 2000),
+        ]
+        .into(),
         ..Default::default()
     });
 
-    let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
-    let wanted =
-        [(ProblemKind::NoQuorum, Some(2000)), (ProblemKind::Agent, Some(1000)), (ProblemKind::Agent, Some(9000))];
+    let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.cause, it.since_ms));
+    let wanted = [(Cause::NoQuorum, Some(2000)), (Cause::Agent, Some(1000)), (Cause::Agent, Some(9000))];
     assert_eq!(Vec::from_iter(starts), wanted);
 }
 
@@ -42,7 +46,7 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     view.subjects[1] = SubjectStatus { state: StateName::Suspect, pid: None, margin: -2, ..healthy("otto") };
     let facts = facts_with(NextAction::Votes { delay: Duration::ZERO, lacks_voters: true });
     let tracker = tracker();
-    tracker.set_facts(facts.clone());
+    set_facts(&tracker, facts.clone());
     assert_eq!(
         tracked(&tracker, &view, now(), 0).health_or_repair_problem("otto"),
         None,
@@ -50,20 +54,19 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     );
 
     let overview = after_start(&tracker, &view);
-    assert_eq!(kinds(&overview), [ProblemKind::NoQuorum, ProblemKind::Failing, ProblemKind::Agent, ProblemKind::Agent]);
+    assert_eq!(kinds(&overview), [Cause::NoQuorum, Cause::Failing, Cause::Agent, Cause::Agent]);
     assert!(overview.problems[0].text.ends_with("The health of lior, vera is unknown"), "{overview:?}");
     let otto = overview.health_or_repair_problem("otto").unwrap();
     assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
 
-    let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("no_quorum") };
-    let severity = zeta_bft_alerter::PageSeverity::Critical;
+    let topic = Topic { subject: Some("otto".into()), ..Topic::for_node(Cause::NoQuorum) };
+    let severity = zeta_bft_causes::PageSeverity::Critical;
     let page = DuePage {
         topic,
         trigger: PageTrigger::First,
         severity,
-        since_ms: 5000,
-        is_only_noticed: false,
-        earlier_spells: None,
+        span: zeta_bft_outages::OutageSpan::unbroken(5000),
+        has_other_cause: false,
         needs_person: true,
     };
     let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000).to_string();

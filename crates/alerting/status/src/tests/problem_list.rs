@@ -1,6 +1,7 @@
 //! Which problems are listed, and since when.
 
 use super::*;
+use zeta_bft_causes::Cause;
 
 #[test]
 fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
@@ -13,13 +14,13 @@ fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
     let start = tracked(&tracker(), &empty, now(), 0);
     assert_eq!(
         (start.status_text(), start.view.status.as_str(), kinds(&start)),
-        ("starting", "lost", vec![ProblemKind::Starting])
+        ("starting", "lost", vec![Cause::Starting])
     );
     assert_eq!(tracked(&tracker(), &empty, now() + tracker::START_LIMIT, 0).status_text(), "lost");
 
     let heard = tracker();
     assert_eq!(tracked(&heard, &all_well(), now(), 0).status_text(), "healthy");
-    assert_eq!(kinds(&tracked(&heard, &empty, now(), 0))[..2], [ProblemKind::NoQuorum, ProblemKind::Agent]);
+    assert_eq!(kinds(&tracked(&heard, &empty, now(), 0))[..2], [Cause::NoQuorum, Cause::Agent]);
 
     empty.journal_damage = Some("bad checksum".into());
     assert_eq!(tracked(&tracker(), &empty, now(), 0).status_text(), "lost", "a start hides no real problem");
@@ -28,8 +29,8 @@ fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
 #[test]
 fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
     for (reason, word, status, kind) in [
-        (Reason::Starting, "starting", "healthy", ProblemKind::Starting),
-        (Reason::TickNotStarted, "degraded", "degraded", ProblemKind::NoGoodTick),
+        (Reason::Starting, "starting", "healthy", Cause::Starting),
+        (Reason::TickNotStarted, "degraded", "degraded", Cause::NoGoodTick),
     ] {
         let found = tracked(&tracker(), &with_otto(Verdict::Up, None, reason), now(), 0);
         assert_eq!((found.status_text(), found.view.status.as_str(), kinds(&found)), (word, status, vec![kind]));
@@ -41,7 +42,7 @@ fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
 fn a_persona_that_waits_for_its_cli_is_a_warning_and_not_healthy() {
     let waiting = with_otto(Verdict::Down, Some(FaultClass::Environment), Reason::TickNotStarted);
     let found = tracked(&tracker(), &waiting, now(), 0);
-    assert_eq!((found.status_text(), kinds(&found)), ("degraded", vec![ProblemKind::NoGoodTick]));
+    assert_eq!((found.status_text(), kinds(&found)), ("degraded", vec![Cause::NoGoodTick]));
 
     let problem = &found.problems[0];
     assert_eq!(problem.severity, problems::Severity::Warning);
@@ -66,12 +67,12 @@ fn the_problem_list_round_trips() {
     let sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
     let received = NodeOverview::decode(sent.clone().encode());
     assert_eq!((&received.view, &received.problems), (&sent.view, &sent.problems));
-    assert_eq!(serde_json::from_str::<ProblemKind>("\"FromANewerWarden\"").unwrap(), ProblemKind::Other);
+    assert_eq!(serde_json::from_str::<Cause>("\"FromANewerWarden\"").unwrap(), Cause::Other);
 }
 
 #[test]
 fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
-    let listed = |silent: u64, unreachable: u64, alerts: &[PageCause]| {
+    let listed = |silent: u64, unreachable: u64, alerts: &[FleetCause]| {
         let alert = |&cause| FleetAlert { cause, text: String::new(), since_ms: None, absences: Vec::new() };
         let fleet = facts::FleetFacts {
             reported_at: now() - Duration::from_secs(silent),
@@ -89,15 +90,23 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
     assert_eq!(listed(14, 14, &[]), [""; 0]);
     assert_eq!(listed(15, 15, &[]), [problems::fleet::SILENT_PROCESS]);
     assert_eq!(listed(0, 15, &[]), ["fleet_unreachable"]);
-    assert_eq!(listed(0, 0, &[PageCause::FleetStale, PageCause::FleetEtcdAlarm]), ["fleet_etcd_alarm"]);
+    assert_eq!(listed(0, 0, &[FleetCause::Stale, FleetCause::EtcdAlarm]), ["fleet_etcd_alarm"]);
 }
 
 #[test]
 fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     let tracker = tracker();
-    let spells = Some(zeta_bft_alerter::BadSpells { since_ms: 60_000, down_ms: 540_000 });
-    tracker.set_problem_starts(zeta_bft_alerter::ProblemStarts {
-        open_pages: [("otto".into(), spells)].into(),
+    let mut facts = facts_with(NextAction::Nothing);
+    facts.subjects[0].outage.as_mut().unwrap().since_ms = 60_000;
+    let mut log = log_of(&facts, 60_000);
+    for unix_ms in (70_000..600_000).step_by(10_000) {
+        log.observe(zeta_bft_outages::ClockReading { boot: now(), unix_ms }, &facts);
+    }
+    facts.subjects[0] = SubjectFacts { health: facts::SubjectHealth::Works, outage: None, ..facts.subjects[0].clone() };
+    log.observe(zeta_bft_outages::ClockReading { boot: now(), unix_ms: 600_000 }, &facts);
+    tracker.set_facts(facts, &log);
+    tracker.set_page_state(zeta_bft_alerter::PageState {
+        open_outages: [("otto".into(), 60_000)].into(),
         ..Default::default()
     });
 
@@ -115,7 +124,7 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     assert_eq!(tracked(&tracker, &settling, now(), 1_080_000).headline.title, text);
 
     let down = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
-    assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [ProblemKind::Failing]);
+    assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [Cause::Failing]);
 }
 
 #[test]

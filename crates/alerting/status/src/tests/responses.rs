@@ -1,6 +1,7 @@
 //! A problem's repair and next step, in the list and in a page.
 
 use super::*;
+use zeta_bft_causes::Cause;
 
 #[test]
 fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_step() {
@@ -8,9 +9,9 @@ fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_st
     view.subjects[1].state = StateName::Frozen;
     let overview = tracked(&tracker(), &view, now(), 0);
 
-    let problem = overview.problems.iter().find(|problem| problem.kind == ProblemKind::Repair).unwrap();
+    let problem = overview.problems.iter().find(|problem| problem.cause == Cause::Repair).unwrap();
     assert!(problem.text.starts_with("otto: works, but needs attention"), "{}", problem.text);
-    assert_eq!(problem.attention(), attention::Attention::Needed);
+    assert_eq!(problem.attention(), zeta_bft_causes::Attention::Needed);
     assert!(problem.next_step.as_ref().is_some_and(|step| step.contains("`zeta-bft explain otto`")));
 }
 
@@ -18,8 +19,7 @@ fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_st
 fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
     let headline = |view: &WardenView, cause| {
         let overview = tracked(&tracker(), view, now(), 0);
-        let unlisted =
-            Problem::new(ProblemKind::Unknown, Severity::Warning, "", "").with_subject("otto").with_start(Some(0));
+        let unlisted = Problem::new(Cause::Unknown, Severity::Warning, "", "").with_subject("otto").with_start(Some(0));
         let problem = overview.health_or_repair_problem("otto").unwrap_or(&unlisted);
         outage::OutageHeadline::for_problem(&overview.view, problem, cause)
             .map(|outage| outage.headline(" for 3 min", outage.why.as_deref()))
@@ -27,16 +27,16 @@ fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
 
     let blocked = with_otto(Verdict::Up, Some(FaultClass::Environment), Reason::Quota);
     let wanted = "otto is blocked for 3 min: quota or rate limit reached";
-    assert_eq!(headline(&blocked, PageCause::Environment).unwrap(), wanted);
-    assert_eq!(headline(&all_well(), PageCause::CrashLoop).unwrap(), "otto keeps crashing for 3 min");
-    assert_eq!(headline(&all_well(), PageCause::RunbookApproval), None);
+    assert_eq!(headline(&blocked, Cause::Environment).unwrap(), wanted);
+    assert_eq!(headline(&all_well(), Cause::CrashLoop).unwrap(), "otto keeps crashing for 3 min");
+    assert_eq!(headline(&all_well(), Cause::RunbookApproval), None);
 
     let mut hung = with_otto(Verdict::Down, Some(FaultClass::Hang), Reason::PingSilent);
     let verdict = hung.subjects[1].verdicts[0].1.clone();
     hung.subjects[1].verdicts = vec![(persona("lior"), verdict.clone()), (persona("otto"), verdict)];
     hung.personas[2].live = false;
     let wanted = "otto hangs for 3 min, and cannot be repaired while vera's agent does not report";
-    assert_eq!(headline(&hung, PageCause::NoQuorum).unwrap(), wanted);
+    assert_eq!(headline(&hung, Cause::NoQuorum).unwrap(), wanted);
 }
 
 #[test]
@@ -47,8 +47,9 @@ fn a_repair_is_announced_only_while_it_is_possible() {
     let advice = |next, aborts: bool, others: Vec<Problem>, view: &WardenView| {
         let tracker = tracker();
         tracker.set_surveyed_problems(others);
-        tracker.set_facts(facts_with(next));
+        set_facts(&tracker, facts_with(next));
 
+        let view = &zeta_bft_core::fixture::assessed(view, &policy());
         let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
         let at = ViewContext {
             roster: &roster(),
@@ -66,7 +67,7 @@ fn a_repair_is_announced_only_while_it_is_possible() {
     let unhindered = advice(NextAction::Step, false, vec![], &crashed);
     assert!(unhindered.starts_with("a repair starts in 40 s"), "{unhindered}");
 
-    let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
+    let executor = Problem::new(Cause::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
     let mut held = crashed.clone();
     let uid = zeta_bft_core::protocol::markers::HoldOwner::Fleet.encode();
     held.holds.push(HoldStatus { subject: None, uid, reason: "upgrade".into(), until: None });
@@ -108,7 +109,7 @@ fn the_listed_repair_is_the_plan() {
         let mut facts = facts_with(NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
         facts.subjects[0].planned_repair = Some(plan);
         let tracker = tracker();
-        tracker.set_facts(facts);
+        set_facts(&tracker, facts);
 
         let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
         let overview = tracked(&tracker, &view, now(), 9000);
@@ -147,21 +148,20 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         view.subjects[1].state = StateName::Certified;
         let facts = facts_with(next);
         let tracker = tracker();
-        tracker.set_facts(facts.clone());
+        set_facts(&tracker, facts.clone());
 
         let overview = tracked(&tracker, &view, now(), 9000);
         let problem = overview.health_or_repair_problem("otto").unwrap();
         assert_eq!((problem.since_ms, problem.attention().text()), (Some(5000), action));
 
-        let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("still_down") };
-        let severity = zeta_bft_alerter::PageSeverity::Critical;
+        let topic = Topic { subject: Some("otto".into()), ..Topic::for_node(Cause::StillDown) };
+        let severity = zeta_bft_causes::PageSeverity::Critical;
         let page = DuePage {
             topic,
             trigger: PageTrigger::First,
             severity,
-            since_ms: 5000,
-            is_only_noticed: false,
-            earlier_spells: None,
+            span: zeta_bft_outages::OutageSpan::unbroken(5000),
+            has_other_cause: false,
             needs_person: false,
         };
         let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000);
@@ -184,7 +184,7 @@ fn a_subject_whose_step_is_running_is_listed_with_its_fault() {
         view.subjects[1].class = Some(FaultClass::Crash);
         view.subjects[1].deadline = Some(now() + tracker::START_LIMIT + 30 * SECOND);
         let tracker = tracker();
-        tracker.set_facts(facts_with(NextAction::Step));
+        set_facts(&tracker, facts_with(NextAction::Step));
 
         let otto = after_start(&tracker, &view).problems.remove(0);
         assert_eq!(otto.text, "otto: it crashed, and is being repaired");

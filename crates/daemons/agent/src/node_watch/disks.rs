@@ -5,18 +5,17 @@
 //! low until a further 1 % or 1 GiB is free.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
+use zeta_bft_host::disks::{FreeAndTotal, Shortage};
 use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, READINGS_KEPT_FOR, ResourceLevel, ResourceTrends};
 use zeta_bft_k3s::settings::discovery::eviction::usage::{EvictionResource, ResourceUsage};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
-use zeta_bft_status::problems::disk::space::FreeAndTotal;
-use zeta_bft_status::problems::disk::{free_inodes_step, free_space_step};
+use zeta_bft_status::problems::disk::free_space_step;
 
 const FILLING_PERCENT_FREE: u64 = 10;
 const LOW_PERCENT_FREE: u64 = 5;
@@ -69,7 +68,7 @@ fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = ResourceUsage> {
         .space
         .into_iter()
         .flat_map(|space| [(EvictionResource::Bytes, space.bytes), (EvictionResource::Inodes, space.inodes)]);
-    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, FreeAndTotal { free, total })| ResourceUsage {
+    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, FreeAndTotal { free, total, .. })| ResourceUsage {
         place: disk.path.clone(),
         resource,
         free,
@@ -119,16 +118,16 @@ fn time_until_full(level: &ResourceLevel) -> Option<Duration> {
 }
 
 fn low_disk_warning(level: &ResourceLevel, disk: &LocalDisk) -> Warning {
-    let LocalDisk { path, other_paths, .. } = disk;
+    let LocalDisk { path, other_paths, mount_points, .. } = disk;
     let usage = &level.usage;
     let used = Figure::Permille(1000 - permille_free(usage));
 
     let (state, step) = if usage.resource == EvictionResource::Inodes {
         let state = sentence!["has used ", used, " of its inodes (", Figure::Count(usage.free), " free)"];
-        (state, free_inodes_step(Path::new(path)))
+        (state, free_space_step(Shortage::Inodes, mount_points))
     } else {
         let state = sentence!["is ", used, " full (", Figure::Bytes(usage.free), " free)"];
-        (state, free_space_step(Path::new(path)))
+        (state, free_space_step(Shortage::Bytes, mount_points))
     };
     let left = time_until_full(level);
     let forecast = left.map(|left| sentence![", and at this rate runs out in ", Figure::Seconds(left.as_secs())]);
@@ -141,6 +140,7 @@ fn low_disk_warning(level: &ResourceLevel, disk: &LocalDisk) -> Warning {
             mount_unit_name(path)
         ),
         page: true,
+        is_full: disk.space.is_some_and(|space| space.shortage().is_some()),
         related: other_paths.clone(),
         ..Warning::default()
     }

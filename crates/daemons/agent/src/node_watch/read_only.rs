@@ -28,13 +28,13 @@ impl WritableDisks {
     /// Whether the disk's device was seen writable at any of its mount points.
     pub(super) fn contains(&self, disk: &LocalDisk) -> bool {
         let mut paths = [&disk.path].into_iter().chain(&disk.other_paths);
-        paths.any(|path| self.mounts.contains(&(disk.device.clone(), path.clone())))
+        paths.any(|path| self.mounts.contains(&(disk.device.to_string(), path.clone())))
     }
 
     /// Remembers which of `disks` are or were writable. Returns one warning for each that was, and no longer is.
     pub(super) fn check_for_read_only(&mut self, disks: &[LocalDisk]) -> Vec<Warning> {
         let once_writable: Vec<_> = disks.iter().filter(|disk| !disk.is_read_only || self.contains(disk)).collect();
-        self.mounts = once_writable.iter().map(|disk| (disk.device.clone(), disk.path.clone())).collect();
+        self.mounts = once_writable.iter().map(|disk| (disk.device.to_string(), disk.path.clone())).collect();
 
         once_writable.into_iter().filter(|disk| disk.is_read_only).map(|disk| read_only_warning(&disk.path)).collect()
     }

@@ -6,8 +6,8 @@ use super::streak::ProbeStatus;
 use crate::units::KnownUnits;
 use std::time::Duration;
 use tracing::warn;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::warnings::{Warning, WarningBoard};
 use zeta_bft_settings::platform::current_platform;
@@ -36,7 +36,7 @@ pub(crate) async fn keep_published(
             let of_job = || watch.warning(now_ms).filter(|_| !is_down(&watch.subject));
             cannot_run_warning(&watch.subject, &results).or_else(of_job)
         });
-        board.set(PageCause::CheckFails, Some(warnings.collect()));
+        board.set(Cause::CheckFails, Some(warnings.collect()));
         if let Some(write) = board.take_pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }

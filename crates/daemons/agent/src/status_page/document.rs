@@ -8,6 +8,7 @@ use super::tick_log::TickHistory;
 use super::uptime;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
@@ -21,11 +22,11 @@ use zeta_bft_published::own_text;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
-use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::problems::Problem;
 use zeta_bft_status::prospect::RepairProspect;
 use zeta_bft_status::response::details::{self, RunDetails, SubjectDetails};
 use zeta_bft_status::response::{SubjectSituation, decide_response};
-use zeta_bft_status::results::SupersededSteps;
+use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::step_names::StepNames;
@@ -150,10 +151,7 @@ fn with_wrapper_details(data: &StatusPageData, setup: &LocalSetup, problem: &Pro
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
 fn k3s_changes_json(changes_by_subject: &BTreeMap<String, ChangeSummary>, problem: &Problem) -> Option<Value> {
-    let is_about_health = matches!(
-        problem.kind,
-        ProblemKind::Failing | ProblemKind::Blocked | ProblemKind::Stopped | ProblemKind::Unknown
-    );
+    let is_about_health = matches!(problem.cause, Cause::Failing | Cause::Blocked | Cause::Stopped | Cause::Unknown);
     if !is_about_health {
         return None;
     }
@@ -166,7 +164,8 @@ fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     for summary in store::read_public(&data.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms())) {
         let subject_problems =
             data.overview.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&summary.subject));
-        let since_ms = subject_problems.filter(|problem| problem.kind.is_health()).find_map(|problem| problem.since_ms);
+        let since_ms =
+            subject_problems.filter(|problem| problem.cause.is_health()).find_map(|problem| problem.since_ms);
         if since_ms.is_none_or(|since_ms| !summary.was_asked_by_operator_before(since_ms)) {
             list.push(json!({ "title": summary.title(), "lines": summary.lines() }));
         }
@@ -189,7 +188,7 @@ fn find_ticks<'a>(data: &'a StatusPageData, subject: &SubjectView) -> Option<&'a
 /// has none, or if the warden says that the agent is not live.
 fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
     let view = &data.overview.view;
-    let assessment = health::assess(view, subject);
+    let assessment = subject.assessment();
     let verdicts = view.personas.iter().map(|agent| {
         let is_gone = view.verified && !agent.live;
         let verdict = subject.verdicts.iter().find(|verdict| verdict.persona == agent.persona && !is_gone)?;
@@ -245,11 +244,9 @@ fn tick_timeline_json(now: Timestamp, ticks: &TickHistory, has_process: bool) ->
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.
 fn repair_list(data: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
-    let superseded = SupersededSteps::from_history(entries.iter().rev());
+    let results = RepairResults::load(&data.paths, entries.iter().rev());
     let names = StepNames::new(&data.policy);
-    let describe = |entry: &HistoryEntry| {
-        repair_json(&names.with_display_name(data.overview.results.reword_outcome(entry.clone(), &superseded)))
-    };
+    let describe = |entry: &HistoryEntry| repair_json(&names.with_display_name(results.reword_outcome(entry.clone())));
     entries.iter().map(describe).collect()
 }
 
@@ -306,7 +303,7 @@ mod tests {
         let shown = |kind, subject: &str| {
             k3s_changes_json(&all, &Problem::new(kind, Severity::Error, "", "").with_subject(subject))
         };
-        assert_eq!(shown(ProblemKind::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
-        assert_eq!([shown(ProblemKind::Workload, "k3s"), shown(ProblemKind::Failing, "otto")], [None, None]);
+        assert_eq!(shown(Cause::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
+        assert_eq!([shown(Cause::Workload, "k3s"), shown(Cause::Failing, "otto")], [None, None]);
     }
 }

@@ -21,7 +21,7 @@ use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::warden::WardenAbsence;
-use zeta_bft_status::results::RepairResults;
+use zeta_bft_status::results::LastResults;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ impl StatusSources {
                     NodeOverview::from_decided_view(
                         view,
                         vec![absence.into_problem(&paths, None)],
-                        RepairResults::default(),
+                        LastResults::default(),
                     ),
                     None,
                 )

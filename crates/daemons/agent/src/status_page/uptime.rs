@@ -1,14 +1,12 @@
 //! The status page's bars and its list of outages and boots, from the warden's record of outages.
 
 use serde_json::{Value, json};
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{OutageRecord, RecordedOutage, RecordedRepair, SubjectHistory, UptimeState};
-use zeta_bft_status::{health, wording};
+use zeta_bft_outages::Boot;
+use zeta_bft_outages::{OutageRecord, RecordedOutage, RecordedRepair, SubjectHistory, UptimeState};
 
 /// The period that the page's longest bar covers.
 const SHOWN_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
@@ -18,7 +16,7 @@ const LOG_MARGIN_MS: u64 = 60_000;
 /// A bar for each persona, service and k3s, and for each agent that had an outage. A persona that is off on purpose has
 /// none. `None` if the warden has published no record.
 pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
-    let record = OutageRecord::read_published(paths)?;
+    let record = zeta_bft_published::outages::read_published(paths)?;
     let is_current = view.verified && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
     let from_ms = now_ms.saturating_sub(SHOWN_PERIOD_MS);
@@ -28,7 +26,7 @@ pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now
         let history = record.subjects.get(&subject.name).unwrap_or(&unrecorded);
         let outages = history.incidents_since(from_ms, until_ms);
         let is_agent = subject.kind == KindName::Agent;
-        if (is_agent && outages.is_empty()) || health::assess(view, subject).is_declared_stopped(subject) {
+        if (is_agent && outages.is_empty()) || zeta_bft_status::site::is_declared_stopped(subject) {
             return None;
         }
 
@@ -52,12 +50,12 @@ pub(super) fn recent_boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
         json!({
             "at_ms": boot.at_ms,
             "is_unclean": boot.is_unclean,
-            "text": boot.text(),
+            "text": zeta_bft_status::problems::boots::boot_text(boot),
             "command": has_systemd_journal(paths).then(|| format!("journalctl -r -n 100 --until {}", journal_time(boot.at_ms))),
         })
     };
 
-    let boots = OutageRecord::read_published(paths).unwrap_or_default().boots;
+    let boots = zeta_bft_published::outages::read_published(paths).unwrap_or_default().boots;
     boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_PERIOD_MS)).map(describe).collect()
 }
 
@@ -67,7 +65,7 @@ fn outage_json(record: &OutageRecord, subject: &SubjectHistory, outage: &Recorde
         "end": outage.end,
         "down_ms": outage.down_ms,
         "count": outage.count(),
-        "cause": outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason)).map(wording::reason_text),
+        "cause": zeta_bft_status::span::cause_text(outage),
         "paged": outage.paged,
         "repairs": subject.repair_summary(outage),
         "spans_reboot": record.had_reboot_during(outage),
@@ -101,7 +99,7 @@ fn journal_time(unix_ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_published::outages::{OutageEnd, OutageEndReason};
+    use zeta_bft_outages::{OutageEnd, OutageEndReason};
 
     #[test]
     fn the_log_command_covers_the_outage_and_survives_masking() {

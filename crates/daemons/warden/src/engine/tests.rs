@@ -98,7 +98,7 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
         task_results: returns,
         tracker: ProblemTracker::new(zeta_bft_status::site::LocalSetup::default(), clock::now()),
         refused_processes: zeta_bft_net::grpc::refusals::RefusedProcesses::default(),
-        outages: OutageKeeper::new(Default::default()),
+        outages: OutageKeeper::new(Default::default(), Default::default()),
         forecasts: crate::forecasts::K3sForecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
     };
 

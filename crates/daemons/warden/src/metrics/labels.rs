@@ -1,6 +1,6 @@
-//! The fixed sets of metric label values for refused repairs and for page causes.
+//! The fixed sets of metric label values for refused repairs.
 
-use zeta_bft_core::protocol::warden::{PageCause, Refusal};
+use zeta_bft_core::protocol::warden::Refusal;
 
 /// The names of all variants of a closed set, as a constant.
 macro_rules! names {
@@ -17,9 +17,6 @@ macro_rules! names {
 
 /// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
 pub(crate) const REFUSAL_LABELS: &[&str] = &names!(Refusal);
-
-/// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
-pub const PAGE_CAUSE_LABELS: &[&str] = &names!(PageCause);
 
 const OTHER: &str = "other";
 

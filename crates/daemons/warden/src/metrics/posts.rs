@@ -2,11 +2,11 @@
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_causes::Cause;
 use zeta_bft_published::staffing::StaffingSummary;
 
 /// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
-pub(super) const PAGE_CAUSES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];
+pub(super) const PAGE_CAUSES: &[&str] = &[Cause::PostsUnstaffed.as_str(), Cause::FewVendors.as_str()];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostsMetrics {

@@ -8,8 +8,9 @@ use tracing::warn;
 use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{OutageRecord, UptimeState, stored_file};
+use zeta_bft_outages::Boot;
+use zeta_bft_outages::{OutageRecord, UptimeState};
+use zeta_bft_published::outages::stored_file;
 
 /// The marker file, which is removed on drop.
 pub(super) struct RunningMarker(PathBuf);
@@ -33,6 +34,9 @@ pub(super) fn enter_boot(
         // Release 0.7.0 stored no boot ID.
         None => last_seen_ms.is_some_and(|last_seen_ms| last_seen_ms < booted_ms),
     };
+    if is_other_boot {
+        record.restart_waits();
+    }
     if (is_other_boot || is_unclean) && record.present_boot().is_none() {
         let was_closed = record.subjects.values().all(|subject| subject.state == UptimeState::Unseen);
         let is_gap_exact = was_closed && !is_unclean;
@@ -67,7 +71,7 @@ impl Drop for RunningMarker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_published::outages::SubjectHistory;
+    use zeta_bft_outages::SubjectHistory;
 
     const BOOTED_MS: u64 = 9000;
 
@@ -137,7 +141,11 @@ mod tests {
             let boots: Vec<_> = record.boots.iter().map(|it| (it.gap_ms(), it.is_unclean, it.is_gap_exact)).collect();
             assert_eq!(boots, Vec::from_iter(listed), "{name}");
             assert!(record.boots.iter().all(|boot| boot.noticed_after_ms == 300), "{name}");
-            assert_eq!(OutageRecord::read_stored(&paths).unwrap_or_default().boots, record.boots, "{name}");
+            assert_eq!(
+                zeta_bft_published::outages::read_stored(&paths).unwrap_or_default().boots,
+                record.boots,
+                "{name}"
+            );
         }
     }
 }

@@ -14,13 +14,13 @@ use crate::WrapperConfig;
 use crate::disks::{DiskMonitor, DiskSample, SAMPLE_WINDOW};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::disks::{self, FileSystemId};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::runaway::RunawayTick;
 
@@ -29,8 +29,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_GROWTH_BYTES: u64 = 8 << 20;
 /// A tick is ended only if this many times its growth would use up the space that is left.
 const GROWTH_FACTOR: u64 = 10;
-/// See statfs(2).
-const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// Thresholds for the free space of a file system, in percent of its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,9 +110,9 @@ impl RunawayWatch {
 fn find_runaway(
     samples: &WriteHistory,
     disks: &DiskMonitor,
-    levels_for_device: impl Fn(u64) -> FreeSpaceLevels,
+    levels_for_device: impl Fn(FileSystemId) -> FreeSpaceLevels,
 ) -> Option<RunawayTick> {
-    let links: BTreeMap<_, _> = samples.latest.files.iter().map(|(id, file)| (id.device, &file.link)).collect();
+    let links: BTreeMap<_, _> = samples.latest.files.values().map(|file| (file.file_system, &file.link)).collect();
 
     links.into_iter().find_map(|(device, link)| {
         // The descriptor may have been reused since the sample.
@@ -125,7 +123,7 @@ fn find_runaway(
         }
         let levels = levels_for_device(device);
 
-        let is_tmpfs = rustix::fs::statfs(link).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC);
+        let is_tmpfs = disks::is_tmpfs(link);
         let file = samples
             .runaway_file(&DiskChange { before: disks.emptiest_sample(device)?, now: current, is_tmpfs }, levels)?;
         describe_runaway(file, device, levels)
@@ -134,8 +132,8 @@ fn find_runaway(
 
 /// The levels that apply to `device`, which are higher if it holds one of the kubelet's directories. A directory that
 /// the persona cannot reach is taken to be on the device of its nearest reachable ancestor.
-fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> FreeSpaceLevels {
-    let device_of = |directory: &PathBuf| Some(directory.ancestors().find_map(|path| path.metadata().ok())?.dev());
+fn levels_for(device: FileSystemId, kubelet_directories: &[PathBuf]) -> FreeSpaceLevels {
+    let device_of = |directory: &PathBuf| directory.ancestors().find_map(|path| FileSystemId::of(path).ok());
     if kubelet_directories.iter().any(|directory| device_of(directory) == Some(device)) {
         K3S_LEVELS
     } else {
@@ -145,10 +143,10 @@ fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> FreeSpaceLevels {
 
 /// Names the growing file and its mount point. Returns `None` if the file system is mounted only inside the tick's own
 /// sandbox, where it harms no other program.
-fn describe_runaway(file: &OpenFile, device: u64, levels: FreeSpaceLevels) -> Option<RunawayTick> {
+fn describe_runaway(file: &OpenFile, device: FileSystemId, levels: FreeSpaceLevels) -> Option<RunawayTick> {
     let path = file.link.read_link().ok()?;
-    let is_on_device = |dir: &&Path| dir.metadata().is_ok_and(|dir| dir.dev() == device);
-    let mount_point = path.ancestors().filter(is_on_device).last()?;
+    let is_on_device = |dir: &&Path| FileSystemId::of(dir).is_ok_and(|found| found == device);
+    let mount_point = disks::mount_point(path.ancestors().filter(is_on_device).last()?).ok()?;
 
     Some(RunawayTick {
         file: path.to_string_lossy().into_owned(),
@@ -194,7 +192,7 @@ impl WriteHistory {
             |sample: &WriteSample| if is_tmpfs { sample.bytes_written } else { sample.bytes_to_storage };
         let written = bytes_written(&self.latest).saturating_sub(bytes_written(self.earlier.get(first_index)?));
 
-        let files = self.latest.files.iter().filter(|(id, _)| id.device == now.device);
+        let files = self.latest.files.iter().filter(|(_, file)| file.file_system == now.device);
         let grown: Vec<_> = files.map(|(id, file)| (self.file_growth(*id, file, first_index), file)).collect();
         let disk_growth = before.free.saturating_sub(now.free);
         let tick_growth = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(disk_growth);

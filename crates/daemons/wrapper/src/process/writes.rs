@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::disks::FileSystemId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId {
@@ -23,6 +24,7 @@ pub(super) struct FileId {
 pub(super) struct OpenFile {
     /// A link in `/proc`, which also leads to a deleted file.
     pub link: PathBuf,
+    pub file_system: FileSystemId,
     /// The bytes that it takes on disk. The holes of a sparse file take none.
     pub bytes: u64,
     /// `None` if the file system does not record when a file was created.
@@ -75,5 +77,8 @@ fn file_open_for_writing(link: PathBuf) -> Option<(FileId, OpenFile)> {
     let age =
         file.created().ok().and_then(|created| (UNIX_EPOCH + clock::since_unix_epoch()).duration_since(created).ok());
     let id = FileId { device: file.dev(), inode: file.ino() };
-    Some((id, OpenFile { link, bytes: file.blocks().saturating_mul(512), age }))
+    Some((
+        id,
+        OpenFile { file_system: FileSystemId::of(&link).ok()?, link, bytes: file.blocks().saturating_mul(512), age },
+    ))
 }

@@ -147,11 +147,9 @@ fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystemSpace> {
     let mut systems = BTreeMap::new();
     for root in roots {
         let Ok(dir) = root.metadata() else { continue };
-        let Ok(stats) = rustix::fs::statvfs(&root) else { continue };
-
-        let size = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        let bytes = Capacity { total: size(stats.f_blocks), free: size(stats.f_bavail) };
-        let inodes = Capacity { total: stats.f_files, free: stats.f_favail };
+        let Ok(space) = zeta_bft_host::disks::DiskSpace::measure(&root) else { continue };
+        let [bytes, inodes] =
+            [space.bytes, space.inodes].map(|amount| Capacity { total: amount.size(), free: amount.free });
 
         let system = systems.entry(dir.dev()).or_insert(FileSystemSpace { roots: Vec::new(), bytes, inodes });
         if !system.roots.iter().any(|outer| root.starts_with(outer)) {

@@ -7,10 +7,11 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use zeta_bft_causes::Cause;
 use zeta_bft_harness::node_brief;
 use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::{ProblemKind, Severity};
+use zeta_bft_status::problems::Severity;
 
 /// How long a tick waits for the warden, and again for the details of faults.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,5 +98,5 @@ async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&NodeOverview
 
 /// Whether zeta-bft is still starting. A persona's unfinished first tick is only a notice, and does not count.
 fn is_starting(overview: &NodeOverview) -> bool {
-    overview.problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.severity > Severity::Notice)
+    overview.problems.iter().any(|problem| problem.cause == Cause::Starting && problem.severity > Severity::Notice)
 }

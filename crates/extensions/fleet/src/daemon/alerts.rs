@@ -6,14 +6,14 @@ use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, JOIN_ADVICE, MemberHealth}
 use crate::slot::HeldSlot;
 use crate::switch::FleetSwitch;
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetAlert;
 use zeta_bft_status::problems::fleet::{MemberFault, SILENT_NODE_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
-fn alert(cause: PageCause, text: String) -> FleetAlert {
+fn alert(cause: FleetCause, text: String) -> FleetAlert {
     FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::safe_line(&text), ..FleetAlert::default() }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn etcd_unreachable(outage: Duration, problem: &str) -> FleetAlert {
         outage.as_secs(),
         untrusted::safe_quote(problem)
     );
-    backdate(alert(PageCause::FleetUnreachable, text), outage)
+    backdate(alert(FleetCause::Unreachable, text), outage)
 }
 
 pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAlert {
@@ -41,7 +41,7 @@ pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAler
     let problem = untrusted::safe_quote(member.problem.as_deref().unwrap_or_default());
     let text =
         format!("the fleet's etcd member {name} is down; {up} of {all} are up. {} Error: {problem}", member.advice());
-    alert(PageCause::FleetEtcdMember, text)
+    alert(FleetCause::EtcdMember, text)
 }
 
 pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth) -> FleetAlert {
@@ -52,11 +52,11 @@ pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth)
         fault.describe(),
         fault.next_step()
     );
-    alert(PageCause::FleetEtcdMember, text)
+    alert(FleetCause::EtcdMember, text)
 }
 
 pub(super) fn etcd_alarm(alarm: Alarm) -> FleetAlert {
-    alert(PageCause::FleetEtcdAlarm, format!("{}. {}", alarm.describe(), *ALARM_ADVICE))
+    alert(FleetCause::EtcdAlarm, format!("{}. {}", alarm.describe(), *ALARM_ADVICE))
 }
 
 pub(super) fn breaker_tripped(breaker: &FleetSwitch) -> Option<FleetAlert> {
@@ -69,7 +69,7 @@ pub(super) fn breaker_tripped(breaker: &FleetSwitch) -> Option<FleetAlert> {
         untrusted::safe_quote(&breaker.reason)
     );
     let since_ms = (breaker.at_ms > 0).then_some(breaker.at_ms);
-    Some(FleetAlert { since_ms, ..alert(PageCause::FleetBreaker, text) })
+    Some(FleetAlert { since_ms, ..alert(FleetCause::Breaker, text) })
 }
 
 /// The alert for the first slot that has been held for `limit` or longer, or whose record is unreadable.
@@ -85,10 +85,7 @@ pub(super) fn stuck_slot<'a>(
         stuck.describe(now_ms),
         stuck.slot
     );
-    Some(FleetAlert {
-        since_ms: stuck.parse_claim().map(|claim| claim.since_ms),
-        ..alert(PageCause::FleetSlotStuck, text)
-    })
+    Some(FleetAlert { since_ms: stuck.parse_claim().map(|claim| claim.since_ms), ..alert(FleetCause::SlotStuck, text) })
 }
 
 /// The alert for the nodes that are silent or have never joined, if there are any.
@@ -112,5 +109,5 @@ pub(super) fn stale_nodes(absences: &NodeAbsences, enrolled: usize) -> Option<Fl
             abbreviate_names(&absences.unjoined)
         ));
     }
-    Some(FleetAlert { absences: absences.to_report(), ..alert(PageCause::FleetStale, sentences.join(" ")) })
+    Some(FleetAlert { absences: absences.to_report(), ..alert(FleetCause::Stale, sentences.join(" ")) })
 }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::QuorumView;
-use zeta_bft_status::health::{Health, assess};
+use zeta_bft_status::health::Health;
 use zeta_bft_untrusted as untrusted;
 
 /// Builds the node's unsigned status. Updates `failing_since_ms`, the start of the current k3s failure, which the
@@ -25,7 +25,7 @@ pub(super) fn node_status(
     let view = poll.view.as_ref().ok();
     let k3s = settings.k3s.as_ref().map(|(name, group)| {
         let subject = view.and_then(|view| view.subjects.iter().find(|subject| subject.name == name.as_str()));
-        let assessment = view.zip(subject).map(|(view, subject)| assess(view, subject));
+        let assessment = subject.map(zeta_bft_core::wire::v1::SubjectView::assessment);
         let health = assessment.map_or(Health::Unknown, |assessment| assessment.health);
         let certificate_expires =
             assessment.is_some_and(|assessment| assessment.reason == Some(Reason::CertificateEnds));

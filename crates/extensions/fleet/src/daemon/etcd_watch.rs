@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetReport;
 use zeta_bft_status::problems::fleet::{MemberDownMarker, MemberFault};
@@ -98,11 +98,11 @@ impl EtcdFindings {
     pub(super) fn update_alarm_alert(&self, report: &mut FleetReport) {
         match self.health.alarms.as_deref() {
             None => {}
-            Some([]) => report.cleared.push(PageCause::FleetEtcdAlarm.to_string()),
+            Some([]) => report.cleared.push(FleetCause::EtcdAlarm.to_string()),
             Some([alarm, ..]) => {
                 // Drop the "etcd is unreachable" alert. An alarm makes writes fail, so the same problem would otherwise
                 // page twice.
-                report.alerts.retain(|alert| alert.cause != PageCause::FleetUnreachable.as_str());
+                report.alerts.retain(|alert| alert.cause != FleetCause::Unreachable.as_str());
                 report.alerts.push(alerts::etcd_alarm(*alarm));
             }
         }

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_core::protocol::warden::gate::{FleetGateStatus, SlotGrant};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1;
@@ -482,10 +482,10 @@ impl EtcdLoop {
         let is_stale_cleared =
             if self.survey.is_some() { self.absences.is_no_node_missing() } else { self.skips_survey };
         let checks = [
-            (PageCause::FleetUnreachable, true),
-            (PageCause::FleetBreaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
-            (PageCause::FleetSlotStuck, stuck.is_none()),
-            (PageCause::FleetStale, is_stale_cleared),
+            (FleetCause::Unreachable, true),
+            (FleetCause::Breaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
+            (FleetCause::SlotStuck, stuck.is_none()),
+            (FleetCause::Stale, is_stale_cleared),
         ];
         checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }

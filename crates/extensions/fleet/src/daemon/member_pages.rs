@@ -10,7 +10,7 @@ use crate::settings::FleetSettings;
 use crate::survey::FleetSurvey;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
 
 /// A monitor waits this many intervals before it takes over a page. Nodes probe at different moments, so it would
@@ -49,7 +49,7 @@ impl<'a> DownMemberPager<'a> {
         };
         let down_without_page: Vec<_> = health.down_members().filter(|member| !is_paged_by_host(member)).collect();
         if down_without_page.is_empty() && findings.own_member_fault.is_none() {
-            report.cleared.push(PageCause::FleetEtcdMember.to_string());
+            report.cleared.push(FleetCause::EtcdMember.to_string());
         }
 
         // The first monitor takes responsibility for the down members whose own nodes do not page.

@@ -6,7 +6,7 @@ use crate::settings::FleetSettings;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
 use zeta_bft_settings::manual;
@@ -97,11 +97,11 @@ impl ExpiryReminder {
         }
 
         match &self.problem {
-            None if self.all_readable => report.cleared.push(PageCause::FleetCredential.to_string()),
+            None if self.all_readable => report.cleared.push(FleetCause::Credential.to_string()),
             Some(problem) => {
                 let text = format!("the fleet certificate {problem}; {}", renewal_advice());
                 report.alerts.push(FleetAlert {
-                    cause: PageCause::FleetCredential.to_string(),
+                    cause: FleetCause::Credential.to_string(),
                     text,
                     ..FleetAlert::default()
                 });

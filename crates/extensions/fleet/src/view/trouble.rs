@@ -7,8 +7,8 @@ use crate::settings::FleetSettings;
 use crate::view::{FleetView, NodeView};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_host::dates::parse_unix_ms;
-use zeta_bft_status::problems::ProblemKind;
 use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_NODE_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
@@ -19,7 +19,7 @@ pub struct FleetProblem {
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
     /// The kind under which the warden also reports this problem, if it does. Used to avoid showing the problem twice.
-    pub warden_problem_kind: Option<ProblemKind>,
+    pub warden_problem_kind: Option<Cause>,
 }
 
 /// Reads the fleet's problems; empty if the fleet is healthy. An error says why the fleet could not be checked.
@@ -40,7 +40,7 @@ pub async fn read_problems(
         text,
         since_ms: None,
         next_step: UNREACHABLE_ADVICE,
-        warden_problem_kind: Some(ProblemKind::Fleet),
+        warden_problem_kind: Some(Cause::Fleet),
     }])
 }
 
@@ -58,10 +58,10 @@ fn list_problems(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     };
 
     for alarm in view.etcd.active_alarms() {
-        add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(ProblemKind::Fleet));
+        add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(Cause::Fleet));
     }
     for member in view.etcd.down_members() {
-        let listed_as = (member.label() == own_node).then_some(ProblemKind::Fleet);
+        let listed_as = (member.label() == own_node).then_some(Cause::Fleet);
         add(member.describe(), None, member.advice(), listed_as);
     }
     if view.etcd.is_restricted {
@@ -70,11 +70,11 @@ fn list_problems(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
 
     if let Some(breaker) = &view.breaker {
         let text = format!("the fleet's circuit breaker has tripped: {}", breaker.reason);
-        add(text, Some(&breaker.since), BREAKER_ADVICE, Some(ProblemKind::Fleet));
+        add(text, Some(&breaker.since), BREAKER_ADVICE, Some(Cause::Fleet));
     }
     if let Some(hold) = &view.hold {
         let text = format!("the fleet is on hold, set on {}: {}", hold.by, hold.reason);
-        add(text, Some(&hold.since), "When the work is done, run `zeta-bft fleet release`.", Some(ProblemKind::Hold));
+        add(text, Some(&hold.since), "When the work is done, run `zeta-bft fleet release`.", Some(Cause::Hold));
     }
     for slot in &view.slots {
         let node = slot.node.as_deref().unwrap_or("an unreadable claim");

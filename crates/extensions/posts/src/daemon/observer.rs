@@ -21,7 +21,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_status::health::{FirstTick, Health, HealthAssessment, assess};
+use zeta_bft_status::health::{FirstTick, Health, HealthAssessment};
 
 /// How long the post's main loop waits for one answer from the warden or from systemd.
 const ANSWER_WAIT: Duration = Duration::from_millis(400);
@@ -257,7 +257,7 @@ impl<B: Backend> FactsObserver<B> {
                 committee.untested_repairs.insert(name.clone(), repair);
             }
 
-            let assessment = assess(view, subject);
+            let assessment = subject.assessment();
             if self.update_and_check_broken(name, &assessment) || awaits_tick {
                 committee.broken.insert(name.clone());
             } else if assessment.health == Health::Ok || assessment.first_tick == Some(FirstTick::Running) {

@@ -161,7 +161,7 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     let after = |seconds, warden: &_| {
         let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
         let problem = unapplied::problem_if_overdue(unapplied::unapplied_edit_problem(warden, &[])?, &node.paths, now)?;
-        Some((problem.kind.as_str(), problem.severity.as_str()))
+        Some((problem.cause.as_str(), problem.severity.as_str()))
     };
     let started = warden(&node.paths);
     node.write("conf.d/a.toml", &per_day(7));

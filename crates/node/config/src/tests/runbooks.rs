@@ -2,8 +2,8 @@
 
 use super::{complaint, paths, with};
 use crate::parse;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_k3s::settings::rules::RuleTable;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::hints::{hint_for_crash_loop, hint_for_fault, hint_for_warning};
@@ -65,7 +65,7 @@ fn each_workload_becomes_a_runbook_with_a_short_unique_name() {
     let all =
         read(&workloads(&format!("'shop/StatefulSet/{long}a', 'shop/StatefulSet/{long}b', 'shop/Deployment/web'")));
     assert_eq!(all[0].runbook.name, "restart-shop.deployment.web");
-    assert_eq!(all[0].warning, Some((PageCause::Workload, "shop/Deployment/web".into())));
+    assert_eq!(all[0].warning, Some((Cause::Workload, "shop/Deployment/web".into())));
     assert_eq!([all[1].runbook.name.len(), all[2].runbook.name.len()], [64, 64]);
 }
 
@@ -114,8 +114,8 @@ fn an_invalid_runbook_is_refused_with_the_reason() {
 #[test]
 fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     let on = read(&format!("[runbooks.prune-images]\n{}", workloads("'shop/Deployment/web'")));
-    assert_eq!(hint_for_warning(PageCause::EvictionNear, "node memory near", &on), None);
-    let disk = hint_for_warning(PageCause::EvictionNear, "/var bytes near", &on).unwrap();
+    assert_eq!(hint_for_warning(Cause::EvictionNear, "node memory near", &on), None);
+    let disk = hint_for_warning(Cause::EvictionNear, "/var bytes near", &on).unwrap();
     assert!(disk.starts_with("prune-images is on") && disk.contains("add [runbooks.vacuum-journal]"), "{disk}");
     assert_eq!(hint_for_fault("disk-full", true, &on), Some(disk));
     assert!(hint_for_fault("crash-loop", true, &on).unwrap().starts_with("roll-back-k3s is off"));
@@ -124,7 +124,7 @@ fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     assert!(workload("shop/Deployment/web").starts_with("restart-shop.deployment.web is on"));
     assert!(workload("shop/Deployment/web2").contains("list shop/Deployment/web2"));
     assert_eq!(workload("shop/Job/web"), "");
-    assert_eq!(hint_for_warning(PageCause::Workload, "shop/Deployment/web", &on), None);
+    assert_eq!(hint_for_warning(Cause::Workload, "shop/Deployment/web", &on), None);
 }
 
 #[test]

@@ -3,13 +3,14 @@
 
 use crate::document::SourceLines;
 use crate::limit::{self, SOURCE_LIMIT};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickLog;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
-use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::problems::Problem;
 use zeta_bft_status::response::LineLabel;
 
 /// What the warden and the agents report about one subject, and about the rest of the node.
@@ -54,13 +55,13 @@ impl CommitteeFindings {
             LineLabel::Stalled,
         ]));
 
-        for warning in self.subject_problems.iter().filter(|problem| problem.kind.is_node_warning()) {
+        for warning in self.subject_problems.iter().filter(|problem| problem.cause.is_k3s_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
         }
-        let full_disks = self.other_problems.iter().filter(|problem| problem.kind == ProblemKind::Disk);
+        let full_disks = self.other_problems.iter().filter(|problem| problem.cause == Cause::Disk);
         lines.extend(full_disks.map(|problem| format!("Warning: {}", problem.text)));
 
-        let failing = self.other_problems.iter().filter(|problem| problem.kind.is_health());
+        let failing = self.other_problems.iter().filter(|problem| problem.cause.is_health());
         lines.extend(failing.filter_map(|problem| Some(format!("Also not healthy: {}", problem.subject.as_ref()?))));
         lines
     }

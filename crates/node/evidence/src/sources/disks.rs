@@ -2,13 +2,14 @@
 //!
 //! The mounts are those of process 1, because everything is read-only inside the collector's sandbox.
 
-use super::files::{self, format_size};
+use super::files::format_size;
 use crate::document::SourceLines;
 use crate::limit;
 use futures_util::future::join_all;
-use procfs_core::process::MountInfo;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::path::Path;
+use zeta_bft_host::disks::{self as host, DiskSpace, FileSystemId};
 
 /// The most mounts that are measured. Each takes a thread of its own.
 const MAX_MOUNTS: usize = 32;
@@ -36,8 +37,7 @@ const READ_ONLY_RANK: u64 = 95;
 pub(crate) struct Mount {
     pub(crate) path: String,
     other_paths: Vec<String>,
-    /// `MAJOR:MINOR`, which all mounts of one file system share.
-    pub(crate) device: String,
+    pub(crate) device: FileSystemId,
     pub(crate) source: String,
     pub(crate) fs_type: String,
     pub(crate) is_read_only: bool,
@@ -54,8 +54,8 @@ impl Mount {
 
 /// One line for each mount, with the fullest, the read-only and the unreadable ones first.
 pub(crate) async fn read() -> SourceLines {
-    let table = || files::read_trimmed("/proc/1/mountinfo").or_else(|_| files::read_trimmed("/proc/self/mountinfo"));
-    let mounts = parse_mounts(&limit::read_on_thread("mounts", table).await?);
+    let table = || host::Mount::read_node_table().map_err(|error| format!("the mount table: {error}"));
+    let mounts = merge_mounts(&limit::read_on_thread("mounts", table).await?);
 
     let measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
     // Leave out zeta-bft's own mounts, unless they need attention.
@@ -69,9 +69,9 @@ pub(crate) async fn read() -> SourceLines {
     Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())
 }
 
-/// Parses `proc_pid_mountinfo(5)`. Mounts of one file system with the same restrictions are merged.
-pub(crate) fn parse_mounts(table: &str) -> Vec<Mount> {
-    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse_mount).filter(can_hold_node_data).collect();
+/// The mounts that can hold the node's data. Those of one file system with the same restrictions are merged.
+pub(crate) fn merge_mounts(table: &[host::Mount]) -> Vec<Mount> {
+    let mut mounts: Vec<_> = table.iter().rev().cloned().map(Mount::from).filter(can_hold_node_data).collect();
     mounts.sort_by_key(|mount| mount.path.len());
 
     // Of several mounts at one path, keep the last in the table, which covers the others.
@@ -89,21 +89,12 @@ pub(crate) fn parse_mounts(table: &str) -> Vec<Mount> {
     merged
 }
 
-/// Parses one line of the mount table. It unescapes spaces, because `procfs-core` leaves the kernel's escapes in paths.
-fn parse_mount(line: &str) -> Option<Mount> {
-    let info = MountInfo::from_line(line).ok()?;
-    let is_writable = !info.super_options.keys().any(|option| matches!(option.as_str(), "ro" | "emergency_ro"));
-
-    Some(Mount {
-        path: info.mount_point.to_string_lossy().replace("\\040", " "),
-        other_paths: Vec::new(),
-        device: info.majmin,
-        source: info.mount_source.unwrap_or_default(),
-        fs_type: info.fs_type,
-        is_read_only: !is_writable || info.mount_options.contains_key("ro"),
-        is_writable,
-        is_noexec: info.mount_options.contains_key("noexec"),
-    })
+impl From<host::Mount> for Mount {
+    fn from(mount: host::Mount) -> Self {
+        let host::Mount { path, file_system: device, source, fs_type, is_read_only, is_writable, is_noexec, .. } =
+            mount;
+        Self { path, other_paths: Vec::new(), device, source, fs_type, is_read_only, is_writable, is_noexec }
+    }
 }
 
 /// Whether a mount can hold the node's data. Mounts of containers and of the kernel's own file systems cannot.
@@ -122,7 +113,8 @@ fn can_hold_node_data(mount: &Mount) -> bool {
 async fn measure(mount: &Mount) -> (u64, String) {
     let path = mount.path.clone();
     let usage = limit::read_on_thread(&mount.path, move || {
-        let usage = rustix::fs::statvfs(format!("/proc/1/root{path}")).or_else(|_| rustix::fs::statvfs(&path));
+        let usage = DiskSpace::measure(Path::new(&format!("/proc/1/root{path}")))
+            .or_else(|_| DiskSpace::measure(Path::new(&path)));
         usage.map_err(|error| error.to_string())
     });
 
@@ -135,13 +127,9 @@ async fn measure(mount: &Mount) -> (u64, String) {
         Err(why) => return (UNREADABLE_RANK, format!("{name} cannot be measured: {why}")),
     };
 
-    let space = percent_used(usage.f_blocks.saturating_sub(usage.f_bfree), usage.f_bavail);
-    let inodes = percent_used(usage.f_files.saturating_sub(usage.f_ffree), usage.f_ffree);
-    let free = format_size(usage.f_bavail.saturating_mul(usage.f_frsize));
+    let space = usage.bytes.percent_used();
+    let inodes = usage.inodes.percent_used();
+    let free = format_size(usage.bytes.free);
     let rank = space.max(inodes).max(if mount.is_read_only { READ_ONLY_RANK } else { 0 });
     (rank, format!("{name}: {space}% of space used, {free} free, {inodes}% of inodes used"))
-}
-
-fn percent_used(used: u64, free: u64) -> u64 {
-    used.saturating_mul(100).checked_div(used.saturating_add(free)).unwrap_or(0)
 }

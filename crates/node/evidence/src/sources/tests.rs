@@ -101,7 +101,7 @@ fn a_mount_is_read_only_by_its_own_or_its_file_systems_options() {
                  3 1 8:1 /b /a\\040b ro - ext4 /dev/a rw\n4 1 8:2 / /broken rw - ext4 /dev/b ro\n\
                  5 1 0:5 / /proc rw - proc proc rw\n6 1 0:6 / /net rw - autofs x rw";
 
-    let mounts = disks::parse_mounts(table);
+    let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(table));
     let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
     assert_eq!(found, [("/", false), ("/a b", true), ("/broken", true)]);
 }
@@ -111,7 +111,7 @@ fn a_damaged_line_or_an_unusual_mount_hides_no_other_mount() {
     let table = "1 0 8:1 / /a rw shared:1 unknown:2 - ext4 /dev/a rw\n2 1 8:2 / /cut rw\n\
                  3 1 0:3 / /no-source rw - tmpfs  rw\n4 1 8:4 / /caf\u{fffd} rw - ext4 /dev/b rw,emergency_ro";
 
-    let mounts = disks::parse_mounts(table);
+    let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(table));
     let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
     assert_eq!(found, [("/a", false), ("/caf\u{fffd}", true), ("/no-source", false)]);
 }

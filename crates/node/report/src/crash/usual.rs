@@ -1,5 +1,8 @@
 //! Finds the lines that a service also logged while it last worked. Even if they look like errors, they are not the
 //! cause of its failure.
+//!
+//! A cause can be logged long before the service fails. So only the last good run's start-up lines are usual for a later
+//! run. For that run itself, so are the lines from well before its failure.
 
 use super::{JOURNAL_LIMITS, entry_time_us, export_field};
 use std::collections::BTreeSet;
@@ -13,8 +16,12 @@ const SECOND: u64 = 1_000_000;
 const MIN_RUN: u64 = 10 * SECOND;
 /// How long a run that ended in failure must have lasted to count as having worked.
 const MIN_FAILED_RUN: u64 = 150 * SECOND;
-/// A line from this long before the end of a good run may be the cause of that end.
-const FAULT_LEAD: u64 = 60 * SECOND;
+/// A line from the second half of a good run may be the cause of its end. That half is taken to last at least and at
+/// most this long.
+const MIN_FAULT_LEAD: u64 = 60 * SECOND;
+const MAX_FAULT_LEAD: u64 = 3600 * SECOND;
+/// By this time after its start, an outage has paged.
+const FIRST_PAGE: u64 = 310 * SECOND;
 /// How much later than its event an entry may be dated.
 const ENTRY_LAG: u64 = SECOND;
 const LINES_OPTION: &str = "--lines=400";
@@ -26,20 +33,33 @@ struct GoodRun<'a> {
     ended_us: u64,
 }
 
-/// The first and the last lines of the unit's last good run before `since_ms`.
-pub(super) async fn read_usual_lines(unit: &str, since_ms: u64) -> String {
+/// The lines that are usual for the run `invocation`, whose outage began at `since_ms`.
+pub(super) async fn read_usual_lines(unit: &str, invocation: &str, since_ms: u64) -> String {
     let since_us = since_ms.saturating_mul(1000);
     let fields = "--output-fields=INVOCATION_ID,JOB_TYPE,JOB_RESULT,UNIT_RESULT";
     let events = read_entries_until(since_us, &["--output=export", fields, "_PID=1", &format!("UNIT={unit}")]).await;
     let Some(run) = last_good_run(&events, since_us) else { return String::new() };
 
-    let run_filters =
-        ["--output=cat", &format!("_SYSTEMD_UNIT={unit}"), &format!("_SYSTEMD_INVOCATION_ID={}", run.invocation)];
-    let (first, last) = tokio::join!(
-        read_entries_until(run.started_us, &run_filters),
-        read_entries_until(run.ended_us.saturating_sub(FAULT_LEAD), &run_filters)
-    );
-    Vec::from_iter(last.into_iter().chain(first).rev()).join("\n")
+    let lead = (run.ended_us.saturating_sub(run.started_us) / 2).clamp(MIN_FAULT_LEAD, MAX_FAULT_LEAD);
+    let later_lines = async {
+        if run.invocation != invocation {
+            return String::new();
+        }
+        read_run_until(unit, invocation, run.ended_us.saturating_sub(lead)).await
+    };
+    let (first, later) = tokio::join!(read_run_until(unit, run.invocation, run.started_us), later_lines);
+    format!("{first}\n{later}")
+}
+
+/// The lines that the first page about an outage could quote.
+pub(super) async fn read_lines_at_start_of_outage(unit: &str, invocation: &str, since_ms: u64) -> String {
+    read_run_until(unit, invocation, since_ms.saturating_mul(1000).saturating_add(FIRST_PAGE)).await
+}
+
+/// The last lines that a run has logged up to the time `us`, oldest first.
+async fn read_run_until(unit: &str, invocation: &str, us: u64) -> String {
+    let filters = ["--output=cat", &format!("_SYSTEMD_UNIT={unit}"), &format!("_SYSTEMD_INVOCATION_ID={invocation}")];
+    Vec::from_iter(read_entries_until(us, &filters).await.into_iter().rev()).join("\n")
 }
 
 /// Reads the last entries up to the time `us`, newest first. It needs `--reverse`, because without that option

@@ -1,12 +1,12 @@
 //! All records here are constructed.
 
 use super::*;
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::Cause;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_outages::BadSpells;
+use zeta_bft_outages::{OutageEnd, OutageEndReason, RecordedCause, RecordedRepair, RepairResult, UptimeSpan};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::send::digest_fits;
-use zeta_bft_published::outages::{
-    OutageEnd, OutageEndReason, RecordedCause, RecordedRepair, RepairResult, UptimeSpan,
-};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -34,7 +34,13 @@ fn subject(outages: &[(u64, u64)], action: &str) -> SubjectHistory {
             repair_count: 1,
             ..RecordedOutage::default()
         });
-        subject.repairs.push(RecordedRepair { at_ms: end_ms, action: action.to_owned(), result: RepairResult::Helped });
+        subject.repairs.push(RecordedRepair {
+            at_ms: end_ms,
+            action: action.to_owned(),
+            result: RepairResult::Helped,
+            step: None,
+            is_pending: false,
+        });
     }
     subject
 }
@@ -90,8 +96,7 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
     let mut record = record([("shop".to_owned(), shop), ("otto".to_owned(), otto)]);
     record.boots = [FROM - HOUR, FROM + 2 * HOUR].map(|at_ms| Boot { at_ms, ..Boot::default() }).to_vec();
 
-    let hold =
-        Problem::new(ProblemKind::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").with_start(Some(HOUR));
+    let hold = Problem::new(Cause::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").with_start(Some(HOUR));
     let lines = whole(&digest(&record, vec![hold], vec![PersonaDay::summarise("otto", &[], FROM)]));
 
     let exited = zeta_bft_status::wording::reason_text(Reason::from_word("exited").unwrap());
@@ -146,7 +151,7 @@ fn a_report_has_no_mention_link_or_line_of_its_own() {
 fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
     let busy = |subjects| {
         let day = |number| (format!("unit-{number}"), subject(&[(FROM + HOUR, MINUTE)], "restart"));
-        let open = Problem::new(ProblemKind::Other, Severity::Warning, "@here ".repeat(40), "");
+        let open = Problem::new(Cause::Other, Severity::Warning, "@here ".repeat(40), "");
         let personas = ["lior", "otto", "vera"].map(|name| persona(name, &"é".repeat(900)));
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
@@ -169,10 +174,10 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
         |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").with_subject("otto").with_start(Some(NOW));
     let earlier = Some(BadSpells { since_ms: FROM, down_ms: MINUTE });
     let open = vec![
-        Problem { earlier_spells: earlier, ..problem(ProblemKind::Failing, "otto is failing") },
-        problem(ProblemKind::Recovering, "otto was down for 5 min of the last 12"),
-        problem(ProblemKind::Hold, "otto is held: ask @everyone"),
-        problem(ProblemKind::Stopped, "otto is stopped"),
+        Problem { earlier_spells: earlier, ..problem(Cause::Failing, "otto is failing") },
+        problem(Cause::Recovering, "otto was down for 5 min of the last 12"),
+        problem(Cause::Hold, "otto is held: ask @everyone"),
+        problem(Cause::Stopped, "otto is stopped"),
     ];
 
     assert_eq!(
@@ -189,9 +194,7 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
 
 #[test]
 fn a_notice_that_needs_no_action_is_not_open() {
-    for (kind, expected) in
-        [(ProblemKind::CliChanged, false), (ProblemKind::Idle, false), (ProblemKind::Unapplied, true)]
-    {
+    for (kind, expected) in [(Cause::CliChanged, false), (Cause::Idle, false), (Cause::Unapplied, true)] {
         assert_eq!(is_open_problem(&Problem::new(kind, Severity::Notice, "", "")), expected, "{kind:?}");
     }
     assert!(is_open_problem(&zeta_bft_status::problems::wrappers::cost_limit_problem("otto", None, "")));

@@ -2,11 +2,11 @@
 
 use super::{DailyDigest, DayHistory, PersonaDay, SubjectDay};
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_paging::digest::local_time;
 use zeta_bft_published::persona_days::{BriefAnswer, TickCounts};
 use zeta_bft_settings::duration::human_duration;
-use zeta_bft_status::problems::{Problem, ProblemKind};
-use zeta_bft_status::wording;
+use zeta_bft_status::problems::Problem;
 use zeta_bft_untrusted as untrusted;
 
 /// The shortest gap in the record that the digest mentions. Restarts of the warden leave shorter ones.
@@ -50,7 +50,7 @@ impl DailyDigest {
         let open_count = self
             .open_problems
             .as_ref()
-            .map(|open| open.iter().filter(|problem| problem.kind != ProblemKind::Acknowledged).count());
+            .map(|open| open.iter().filter(|problem| problem.cause != Cause::Acknowledged).count());
         let open = match open_count {
             None => "the warden does not answer".to_owned(),
             Some(0) => "nothing is open".to_owned(),
@@ -75,7 +75,12 @@ impl DailyDigest {
             self.history.iter().flat_map(|past| &past.subjects).map(|day| line("subject", subject_line(day)));
 
         let boots = self.history.iter().flat_map(|past| &past.boots);
-        let boots = boots.map(|boot| line("reboot", format!("{}: {}", self.format_time(boot.at_ms), boot.text())));
+        let boots = boots.map(|boot| {
+            line(
+                "reboot",
+                format!("{}: {}", self.format_time(boot.at_ms), zeta_bft_status::problems::boots::boot_text(boot)),
+            )
+        });
         let personas = self.personas.iter().map(|day| DigestLine {
             report: day.report.as_ref().map(|report| self.report_text(report)),
             ..line("persona", persona_line(day, self.is_stopped(&day.name)))
@@ -88,16 +93,14 @@ impl DailyDigest {
         self.open_problems
             .iter()
             .flatten()
-            .any(|problem| problem.kind == ProblemKind::Stopped && problem.subject.as_deref() == Some(name))
+            .any(|problem| problem.cause == Cause::Stopped && problem.subject.as_deref() == Some(name))
     }
 
     fn open_problem_line(&self, problem: &Problem) -> String {
         // Only outages and problems that page are dated. The warden dates any other problem from when it first saw
         // it, which may only be the time of its own restart.
-        let is_outage = matches!(
-            problem.kind,
-            ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked | ProblemKind::Recovering
-        );
+        let is_outage =
+            matches!(problem.cause, Cause::Failing | Cause::NoGoodTick | Cause::Blocked | Cause::Recovering);
         let since = match problem.span() {
             Some(dated) if is_outage || problem.page_cause().is_some() => {
                 format!(" since {}", self.format_time(dated.start_ms()))
@@ -105,15 +108,13 @@ impl DailyDigest {
             _ => String::new(),
         };
 
-        let text = match (problem.kind, &problem.subject) {
+        let text = match (problem.cause, &problem.subject) {
             // The subject's own line has its downtime.
-            (ProblemKind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
-            (ProblemKind::Hold | ProblemKind::Acknowledged, _) => {
-                untrusted::break_links(&untrusted::safe_line(&problem.text))
-            }
+            (Cause::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
+            (Cause::Hold | Cause::Acknowledged, _) => untrusted::break_links(&untrusted::safe_line(&problem.text)),
             _ => untrusted::safe_line(&problem.text),
         };
-        let label = if problem.kind == ProblemKind::Acknowledged { "Acknowledged" } else { "Open" };
+        let label = if problem.cause == Cause::Acknowledged { "Acknowledged" } else { "Open" };
         format!("{label}{since}: {text}")
     }
 
@@ -157,7 +158,12 @@ fn totals_text(past: &DayHistory) -> String {
 }
 
 fn subject_line(day: &SubjectDay) -> String {
-    let cause = day.cause.map(|reason| format!(" ({})", wording::reason_text(reason))).unwrap_or_default();
+    let describe = |(cause, count): (&Option<&str>, &u64)| {
+        let count = if day.causes.len() > 1 { format!("{count}: ") } else { String::new() };
+        Some(format!("{count}{}", (*cause)?))
+    };
+    let causes: Vec<_> = day.causes.iter().filter_map(describe).collect();
+    let cause = if causes.is_empty() { String::new() } else { format!(" ({})", causes.join("; ")) };
     let outages = match day.outages {
         0 => "had no outage".to_owned(),
         count => {

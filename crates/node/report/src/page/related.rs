@@ -1,16 +1,15 @@
 //! What else belongs in a page: a runbook that may help, and other problems with the same cause.
 
 use crate::{SubjectReport, findings};
+use zeta_bft_causes::Cause;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_paging::notice::{Notice, Topic};
 use zeta_bft_runbooks::hints;
-use zeta_bft_status::health;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::page_text::PageField;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
 /// Names the shipped runbooks for the page's warning, or for the k3s rule that a quorum has matched.
@@ -25,7 +24,7 @@ pub(super) fn runbook_hint(
 
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
     let has_k3s_finding =
-        subject.is_some_and(|subject| subject.kind == KindName::K3s && health::assess(view, subject).has_fault());
+        subject.is_some_and(|subject| subject.kind == KindName::K3s && subject.assessment().has_fault());
     if has_k3s_finding && let Some(report) = report {
         let sample = findings::sample_with_agreed_rule(view, &report.samples)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);
@@ -35,8 +34,8 @@ pub(super) fn runbook_hint(
     let key = notice.topic.reason.as_deref()?;
     let is_crash_loop =
         overview.problems.iter().any(|problem| problem.is_crash_loop && problem.key.as_deref() == Some(key));
-    match notice.topic.known_cause()? {
-        PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
+    match notice.topic.cause {
+        Cause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
         cause => hints::hint_for_warning(cause, key, runbooks),
     }
 }
@@ -52,31 +51,30 @@ pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic) -> impl Ite
 /// own page lists everything that it stops. Likewise, a page about k3s lists k3s's warnings.
 fn is_related(overview: &NodeOverview, problem: &Problem, topic: &Topic) -> bool {
     let view = &overview.view;
-    let cause = topic.known_cause();
+    let cause = topic.cause;
     let has_same_subject = problem.subject == topic.subject;
-    let is_about_disk = matches!(cause, Some(PageCause::DiskFull | PageCause::Journal))
-        || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
+    let is_about_disk =
+        matches!(cause, Cause::Disk | Cause::Journal) || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
 
-    let is_disk_problem = problem.kind == ProblemKind::Disk;
+    let is_disk_problem = problem.cause == Cause::Disk;
     // The persona's own page already quotes its disk problem as its error.
     if is_disk_problem && problem.subject.is_some() && has_same_subject {
         return false;
     }
     // Of the notices, only those about disks are added. They say whose files have grown, and whose tick was ended.
     if problem.severity == Severity::Notice {
-        let may_lack_space =
-            matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition | PageCause::DiskLow));
+        let may_lack_space = matches!(cause, Cause::EvictionNear | Cause::NodeCondition | Cause::DiskLow);
         return is_disk_problem && (is_about_disk || may_lack_space);
     }
 
-    match problem.kind {
-        ProblemKind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
-        ProblemKind::Stalled => cause == Some(PageCause::DiskFull),
-        ProblemKind::Journal => is_about_disk && cause != Some(PageCause::Journal),
-        ProblemKind::Blocked if is_about_disk && !has_same_subject => {
+    match problem.cause {
+        Cause::Disk => !matches!(cause, Cause::Disk | Cause::EvictionNear),
+        Cause::Stalled => cause == Cause::Disk,
+        Cause::Journal => is_about_disk && cause != Cause::Journal,
+        Cause::Blocked if is_about_disk && !has_same_subject => {
             let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
-            subject.is_some_and(|subject| health::assess(view, subject).reason == Some(Reason::DiskFull))
+            subject.is_some_and(|subject| subject.assessment().reason == Some(Reason::DiskFull))
         }
-        kind => kind.is_node_warning() && has_same_subject,
+        kind => kind.is_k3s_warning() && has_same_subject,
     }
 }

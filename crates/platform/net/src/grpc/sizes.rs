@@ -5,7 +5,7 @@
 //! data fits.
 
 use zeta_bft_core::protocol::runbook::question::EvidenceNote;
-use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::FleetCause;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS as MAX_SUBJECTS};
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
@@ -70,7 +70,7 @@ impl Method {
             Self::QuestionAsk | Self::QuestionDiagnose => SizeLimit::for_payload(MAX_EVIDENCE),
             Self::DiagnosisReport => SizeLimit::for_payload(MAX_DIAGNOSIS),
             Self::RunbookVote => SizeLimit::for_payload(EvidenceNote::MAX_PER_AGENT),
-            Self::FleetGateReport => SizeLimit::for_payload(PageCause::FLEET_ALERTS.len() * MAX_LINE),
+            Self::FleetGateReport => SizeLimit::for_payload(FleetCause::ALL.len() * MAX_LINE),
 
             Self::DiagnosisStart
             | Self::FleetGateOverride

@@ -1,6 +1,7 @@
 //! Snapshots of the warden and the agents, for `quorum`, `explain` and metrics. No decision depends on them.
 
 use super::evidence::{Attestation, FaultClass, TickState, closed_set};
+use super::health::HealthAssessment;
 use super::statement::{EpisodeStatement, JournalHead, StateName, Vote};
 use super::types::{
     EpisodeId, Incarnation, PersonaId, Round, Rung, SessionIncarnation, SubjectName, Timestamp, VendorId,
@@ -96,6 +97,7 @@ impl HeldBy {
 #[derive(Clone, Debug)]
 pub struct SubjectStatus {
     pub subject: SubjectName,
+    pub health: HealthAssessment,
     pub state: StateName,
     /// Why repairs are paused, if they are.
     pub held_by: Option<HeldBy>,

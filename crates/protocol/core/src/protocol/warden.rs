@@ -32,7 +32,6 @@ mod k3s_steps;
 mod ladder;
 mod moves;
 mod orders;
-mod page_cause;
 mod plan;
 mod reports;
 mod restraints;
@@ -50,7 +49,6 @@ pub use super::kernel::{
     WardenEffect, WardenEvent,
 };
 pub use api::{WardenConfig, WardenInput, WardenOptions};
-pub use page_cause::PageCause;
 
 use super::codec::StatementCodec;
 use super::episode::{CertifiedFault, EpisodeState, RunningChallenge};

@@ -68,6 +68,8 @@ closed_set!(
         Recovered = "recovered",
         /// The subject works again, but the step gets no credit for that.
         RecoveredLater = "recovered_later",
+        /// The service runs after its repair, but has not passed its probe yet.
+        ProbeNotPassed = "probe_not_passed",
         NotHelped = "not_helped",
         CrashedWhileSettling = "crashed_while_settling",
         SilentWhileSettling = "silent_while_settling",

@@ -1,6 +1,7 @@
 //! Fields that are enums in a process, and strings in protobuf and JSON. `build.rs` lists them.
 
 use crate::protocol::evidence::{EvidenceStrength, FaultClass, Reason, Verdict};
+use crate::protocol::health::{FirstTick, Health};
 use crate::protocol::policy::{KindName, Mode};
 use crate::protocol::statement::{ActionOutcome, ReceiptKind, StateName};
 use crate::protocol::view::{HeldBy, OverallStatus};
@@ -30,6 +31,8 @@ macro_rules! closed_sets {
 closed_sets! {
     EvidenceStrength = Self::ALL,
     FaultClass = Self::ALL,
+    FirstTick = Self::ALL,
+    Health = Self::ALL,
     HeldBy = &[Self::Operator, Self::Journal, Self::Ladder, Self::Budget],
     KindName = Self::ALL,
     Mode = &[Self::Observe, Self::Act],

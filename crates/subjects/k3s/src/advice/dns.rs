@@ -6,7 +6,7 @@ use crate::probes::dns::query::DnsFailure;
 use crate::probes::sample::Sample;
 use crate::settings::rules::CLUSTER_DNS_RULE;
 use std::time::Duration;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::debounce::Debounce;
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::current_platform;
 
@@ -27,10 +27,8 @@ pub(crate) enum DnsRoute<'a> {
 /// Tracks for how long the DNS query has failed or passed, to decide when to warn.
 #[derive(Debug, Default)]
 pub(crate) struct DnsMonitor {
-    last_sampled_at: Option<Timestamp>,
-    /// For how long the query has failed in this run of k3s.
-    failed_for: Duration,
-    passed_for: Duration,
+    failures: Debounce<()>,
+    passes: Debounce<()>,
 }
 
 impl DnsMonitor {
@@ -44,25 +42,27 @@ impl DnsMonitor {
         path: DnsRoute<'_>,
         is_down: &mut bool,
     ) -> Option<Vec<Warning>> {
-        let previous_at = self.last_sampled_at.replace(sample.at).unwrap_or(sample.at);
-        let elapsed = sample.at.saturating_since(previous_at);
-        let k3s_uptime = sample.age?;
+        let Some((k3s_uptime, result)) = sample.age.zip(reading.result) else {
+            self.failures.pause();
+            self.passes.pause();
+            return None;
+        };
+        self.passes.sample(sample.at, result.ok());
 
-        let Err(failure) = reading.result? else {
-            self.passed_for += elapsed;
-            if self.passed_for >= RECOVERY_TIME {
-                self.failed_for = Duration::ZERO;
+        let Err(failure) = result else {
+            self.failures.pause();
+            if self.passes.has_lasted(&(), RECOVERY_TIME) {
+                self.failures = Debounce::default();
                 *is_down = false;
             }
             return if *is_down { None } else { Some(Vec::new()) };
         };
 
-        self.passed_for = Duration::ZERO;
         if !reading.has_ever_passed {
             return Some(Vec::new());
         }
-        self.failed_for = (self.failed_for + elapsed).min(k3s_uptime);
-        *is_down |= self.failed_for >= WARN_AFTER;
+        self.failures.sample(sample.at, [()]);
+        *is_down |= k3s_uptime >= WARN_AFTER && self.failures.has_lasted(&(), WARN_AFTER);
         if *is_down { Some(vec![outage_warning(reading, failure, path)]) } else { None }
     }
 }
@@ -135,6 +135,7 @@ pub(crate) fn describe_latest_query(reading: &DnsReading) -> Option<String> {
 mod tests {
     use super::*;
     use crate::settings::discovery::cluster_dns::ClusterDns;
+    use zeta_bft_core::protocol::types::Timestamp;
 
     fn reading(fails: bool) -> DnsReading {
         let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
@@ -162,8 +163,8 @@ mod tests {
 
     #[test]
     fn five_minutes_of_failure_warn_until_the_dns_has_recovered() {
-        assert_eq!(changes(|second| reading(second <= 900), Some), [300, 945]);
-        assert_eq!(changes(|second| reading(second % 200 < 180), Some), [320], "a stray answer");
+        assert_eq!(changes(|second| reading(second <= 900), Some), [300, 950]);
+        assert_eq!(changes(|second| reading(second % 200 < 180), Some), [325], "a stray answer");
         assert_eq!(changes(|_| reading(true), |second| Some(second % 400)), [300], "restarts of k3s");
         assert!(changes(|second| reading(second % 600 < 240), Some).is_empty(), "rollouts");
     }

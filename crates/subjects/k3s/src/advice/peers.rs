@@ -2,10 +2,10 @@
 
 use crate::probes::peers::{ClusterIdentity, KnownPeers, PeerRound, ROUND_INTERVAL};
 use crate::probes::sample::{Probe, describe_probe};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::debounce::Debounce;
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 use zeta_bft_settings::platform::current_platform;
 
@@ -88,18 +88,26 @@ impl PeerTrouble {
 }
 
 /// Tracks for how long each other server has been in trouble, over the rounds in which this one is in its own cluster.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PeerMonitor {
     /// For how long each trouble has lasted, by its key.
-    trouble_durations: BTreeMap<String, Duration>,
-    last_round_at: Option<Timestamp>,
+    troubles: Debounce<String>,
     /// The warnings of the last round. `None` before the first round.
     pub(crate) latest_warnings: Option<CheckedWarnings>,
 }
 
+impl Default for PeerMonitor {
+    fn default() -> Self {
+        Self::new(true)
+    }
+}
+
 impl PeerMonitor {
     pub(crate) fn new(has_peers: bool) -> Self {
-        Self { latest_warnings: (!has_peers).then(CheckedWarnings::default), ..Self::default() }
+        Self {
+            latest_warnings: (!has_peers).then(CheckedWarnings::default),
+            troubles: Debounce::with_max_step(MAX_GAP),
+        }
     }
 
     /// Adds one round of queries to the time for which each other server has been in trouble, and rebuilds the warnings
@@ -109,25 +117,23 @@ impl PeerMonitor {
             return;
         }
 
-        let previous_at = self.last_round_at.replace(at).unwrap_or(at);
-        let elapsed = at.saturating_since(previous_at).min(MAX_GAP);
-        let earlier_durations = std::mem::take(&mut self.trouble_durations);
-        let checked = self.latest_warnings.insert(CheckedWarnings::default());
+        let find_trouble = |(address, answer): &(SocketAddr, _)| {
+            let trouble = PeerTrouble::from_answer(answer, round.own_cluster.as_ref().ok())?;
+            Some((*address, trouble.warning(*address, known_peers.answered.contains(address)), trouble))
+        };
+        let troubles: Vec<_> = round.others.iter().filter_map(find_trouble).collect();
+        self.troubles.sample(at, troubles.iter().map(|(_, warning, _)| warning.key.clone()));
 
-        for (address, answer) in &round.others {
-            let Some(trouble) = PeerTrouble::from_answer(answer, round.own_cluster.as_ref().ok()) else { continue };
+        let checked = self.latest_warnings.insert(CheckedWarnings::default());
+        for (address, warning, trouble) in troubles {
             // Only a good answer ends a page about this server.
             checked
                 .undecided
-                .extend([PeerTrouble::warning_key(*address, false), PeerTrouble::warning_key(*address, true)]);
-
-            let warning = trouble.warning(*address, known_peers.answered.contains(address));
-            let lasted = earlier_durations.get(&warning.key).map_or(Duration::ZERO, |lasted| *lasted + elapsed);
-            self.trouble_durations.insert(warning.key.clone(), lasted);
+                .extend([PeerTrouble::warning_key(address, false), PeerTrouble::warning_key(address, true)]);
 
             // The Service may have been recreated between two requests of one round.
             let warn_after = if trouble == PeerTrouble::OtherCluster { ROUND_INTERVAL } else { WARN_AFTER };
-            if lasted >= warn_after {
+            if self.troubles.has_lasted(&warning.key, warn_after) {
                 checked.warnings.push(warning);
             }
         }

@@ -34,8 +34,8 @@ use namespace::NamespaceCache;
 use std::time::Duration;
 use tokio::sync::watch;
 use warnings::WorkloadPager;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::closed_set;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::sentence::Sentence;
 use zeta_bft_published::warnings::{ContainerRun, WarningBoard};
@@ -203,8 +203,8 @@ impl PodWatcher {
     /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and,
     /// if any namespace is watched, passes a new report to `publish`.
     pub async fn run(mut self, board: WarningBoard, publish: impl Fn(PodReport)) {
-        board.set(PageCause::Workload, None);
-        board.set(PageCause::PodsUnreadable, (!self.settings.watches_any_namespace()).then(Vec::new));
+        board.set(Cause::Workload, None);
+        board.set(Cause::PodsUnreadable, (!self.settings.watches_any_namespace()).then(Vec::new));
         let reporting = async {
             let mut pager = WorkloadPager::new(clock::now());
             loop {
@@ -225,9 +225,9 @@ impl PodWatcher {
                     SandboxHealth::NoFailures
                 };
 
-                board.set_unchecked_keys(PageCause::Workload, warnings::undecided_keys(&report, &sandboxes));
-                board.set(PageCause::Workload, pager.workload_warnings(&report, &sandboxes, clock::now()));
-                board.set(PageCause::PodsUnreadable, warnings::unreadable_warnings(&report));
+                board.set_unchecked_keys(Cause::Workload, warnings::undecided_keys(&report, &sandboxes));
+                board.set(Cause::Workload, pager.workload_warnings(&report, &sandboxes, clock::now()));
+                board.set(Cause::PodsUnreadable, warnings::unreadable_warnings(&report));
                 if self.settings.watches_any_namespace() {
                     publish(report);
                 }

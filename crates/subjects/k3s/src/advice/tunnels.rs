@@ -8,10 +8,9 @@ use crate::log::tunnels::{FailingTunnel, QUIET_PERIOD};
 use crate::probes::sample::Sample;
 use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::debounce::Debounce;
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 
 const WARN_AFTER: Duration = Duration::from_mins(5);
@@ -21,15 +20,13 @@ const RULE: &str = "tunnel-broken";
 pub(crate) struct TunnelMonitor {
     is_enabled: bool,
     /// For how long each tunnel has failed while the API answered.
-    failed_for: BTreeMap<SocketAddr, Duration>,
-    /// The time of the last sample, if the API answered then.
-    api_answered_at: Option<Timestamp>,
+    failures: Debounce<SocketAddr>,
 }
 
 impl TunnelMonitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
         let is_on = config.role == NodeRole::Agent && config.ignored.iter().all(|name| name != RULE);
-        Self { is_enabled: is_on, failed_for: BTreeMap::new(), api_answered_at: None }
+        Self { is_enabled: is_on, failures: Debounce::default() }
     }
 
     /// Records the next sample, and warns about each tunnel that has failed for long enough. Returns `None` if the log
@@ -41,19 +38,17 @@ impl TunnelMonitor {
         }
 
         let is_api_answering = sample.api_query.as_ref().is_some_and(|query| query.answers() && !query.fails());
-        let elapsed = match self.api_answered_at {
-            Some(previous_at) if is_api_answering => sample.at.saturating_since(previous_at),
-            _ => Duration::ZERO,
-        };
-        self.api_answered_at = is_api_answering.then_some(sample.at);
-
+        if !is_api_answering {
+            self.failures.pause();
+        }
         let failing = &sample.run_log()?.tunnels;
-        let earlier = std::mem::take(&mut self.failed_for);
-        for tunnel in failing {
-            let failed_for = earlier.get(&tunnel.server).map_or(Duration::ZERO, |failed_for| *failed_for + elapsed);
-            self.failed_for.insert(tunnel.server, failed_for);
+        self.failures.sample(sample.at, failing.iter().map(|tunnel| tunnel.server));
+        if !is_api_answering {
+            self.failures.pause();
+        }
 
-            if failed_for.min(tunnel.lasted) >= WARN_AFTER {
+        for tunnel in failing {
+            if tunnel.lasted >= WARN_AFTER && self.failures.has_lasted(&tunnel.server, WARN_AFTER) {
                 checked.warnings.push(tunnel_warning(tunnel));
             } else {
                 checked.undecided.push(tunnel.server.to_string());

@@ -6,6 +6,7 @@ use crate::probes::FactSource;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::debounce::Debounce;
 use zeta_bft_published::warnings::Warning;
 
 /// How long a source must fail before it is listed. Its page waits longer.
@@ -25,12 +26,12 @@ impl FactSource {
 #[derive(Debug)]
 pub(crate) struct UnreadableSources {
     warn_after: Duration,
-    failing_since: BTreeMap<FactSource, Timestamp>,
+    failures: Debounce<FactSource>,
 }
 
 impl UnreadableSources {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { warn_after: grace.min(WARN_AFTER), failing_since: BTreeMap::new() }
+        Self { warn_after: grace.min(WARN_AFTER), failures: Debounce::default() }
     }
 
     /// Records the sources that fail now, in `errors`. Returns a warning for each that has failed for long enough, and
@@ -40,14 +41,13 @@ impl UnreadableSources {
         now: Timestamp,
         errors: &BTreeMap<FactSource, String>,
     ) -> (Vec<Warning>, Vec<String>) {
-        self.failing_since.retain(|source, _| errors.contains_key(source));
+        self.failures.sample(now, errors.keys().copied());
         let mut warnings = Vec::new();
         let mut undecided = Vec::new();
 
         for (source, error) in errors {
             let key = source.name().to_owned();
-            let failing_since = *self.failing_since.entry(*source).or_insert(now);
-            if now.saturating_since(failing_since) < self.warn_after {
+            if !self.failures.has_lasted(source, self.warn_after) {
                 undecided.push(key);
                 continue;
             }

@@ -8,22 +8,19 @@ pub use zeta_bft_host::files::is_key_or_certificate;
 use super::certificates::{self, Certificate};
 use super::stamp::FileStamp;
 use crate::settings::K3sSettings;
-use procfs_core::process::MountInfo;
-use rustix::fs::{AtFlags, CWD, StatxFlags};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use zeta_bft_host::disks::{self, DiskSpace, FileSystemId};
 use zeta_bft_host::files::{is_empty_or_zeroed, open_no_follow, read_regular};
 
 /// Maximum entries read from k3s's `agent` directory.
 const MAX_ENTRIES: usize = 1024;
 /// Maximum size of a certificate file, in bytes.
 const MAX_CERTIFICATE_BYTES: u64 = 256 * 1024;
-const MOUNTINFO: &str = "/proc/self/mountinfo";
 /// Maximum number of certificate files that are read.
 const MAX_CERTIFICATE_FILES: usize = 128;
 
@@ -125,20 +122,23 @@ impl K3sFileChecker {
     /// entry.
     fn measure_mounts(&self, facts: &mut FileFacts) {
         let mut devices = BTreeSet::new();
-        // A mount point's name need not be UTF-8.
-        let read_only_ids =
-            read_only_mount_ids(&String::from_utf8_lossy(&std::fs::read(MOUNTINFO).unwrap_or_default()));
+        let table = disks::Mount::read_table("self").unwrap_or_default();
         for path in &self.settings.mounts {
-            let measured =
-                std::fs::metadata(path).and_then(|metadata| Ok((metadata.dev(), rustix::fs::statvfs(path)?)));
-            match measured {
-                Ok((device, fs)) if devices.insert(device) => facts.mounts.push(Mount {
+            // The unit's sandbox makes every mount read-only for this process, so only the file system's state counts.
+            let is_read_only = || {
+                disks::mount_id(path)
+                    .and_then(|id| disks::Mount::with_id(&table, id))
+                    .is_some_and(|mount| !mount.is_writable)
+            };
+
+            match FileSystemId::of(path).and_then(|device| Ok((device, DiskSpace::measure(path)?))) {
+                Ok((device, space)) if devices.insert(device) => facts.mounts.push(Mount {
                     path: path.clone(),
-                    free_bytes: fs.f_bavail.saturating_mul(fs.f_frsize),
-                    bytes: fs.f_blocks.saturating_mul(fs.f_frsize),
-                    free_inodes: fs.f_favail,
-                    inodes: fs.f_files,
-                    read_only: mount_id(path).is_some_and(|mount| read_only_ids.contains(&mount)),
+                    free_bytes: space.bytes.free,
+                    bytes: space.bytes.size(),
+                    free_inodes: space.inodes.free,
+                    inodes: space.inodes.size(),
+                    read_only: is_read_only(),
                 }),
                 Ok(_) => {}
                 Err(error) => facts.unseen.push(unreadable_message(path, &error)),
@@ -169,24 +169,6 @@ impl K3sFileChecker {
         }
         self.certificate_cache = new_cache;
     }
-}
-
-/// The ids of the mounts whose file system is read-only.
-///
-/// This reads the superblock options (the last field), not the per-mount options, because the unit's sandbox makes
-/// every mount read-only for this process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
-fn read_only_mount_ids(mounts: &str) -> BTreeSet<u64> {
-    let is_read_only =
-        |mount: &MountInfo| ["ro", "emergency_ro"].iter().any(|option| mount.super_options.contains_key(*option));
-    let mounts = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok());
-    mounts.filter(is_read_only).filter_map(|mount| mount.mnt_id.try_into().ok()).collect()
-}
-
-/// The id of the mount that contains `path`; `None` before Linux 5.8.
-pub(crate) fn mount_id(path: &Path) -> Option<u64> {
-    let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
-    let has_mount_id = stat.stx_mask & StatxFlags::MNT_ID.bits() != 0;
-    has_mount_id.then_some(stat.stx_mnt_id)
 }
 
 fn unreadable_message(path: &Path, error: &io::Error) -> String {
@@ -241,23 +223,6 @@ mod tests {
         assert_eq!(paths, [dir.path(), Path::new("/proc")]);
         assert!(facts.mounts[0].free_bytes <= facts.mounts[0].bytes && facts.mounts[0].bytes > 0);
         assert!(facts.unseen.iter().any(|line| line.starts_with("/nowhere/at/all: ")), "{:?}", facts.unseen);
-    }
-
-    #[test]
-    fn a_read_only_file_system_is_distinguished_from_a_read_only_mount() {
-        let line = |number: u64, mount: &str, own: &str| {
-            format!("{number} 1 8:1 / /var/lib/rancher {mount},relatime shared:1 - ext4 /dev/sda1 {own}\n")
-        };
-        let mounts = [
-            line(21, "ro", "rw,errors=remount-ro"),
-            line(22, "ro", "ro,errors=remount-ro"),
-            line(23, "rw", "rw,emergency_ro"),
-            line(24, "rw", "rw"),
-        ];
-        assert_eq!(read_only_mount_ids(&mounts.concat()), [22, 23].into());
-        let here = std::fs::read_to_string(MOUNTINFO).unwrap();
-        let proc = here.lines().find(|line| line.split(' ').nth(4) == Some("/proc")).unwrap();
-        assert_eq!(mount_id("/proc".as_ref()), proc.split(' ').next().unwrap().parse().ok());
     }
 
     #[test]

@@ -4,7 +4,6 @@
 //! offline. Content hashes are therefore keyed with the node password, which k3s generates and only root can read. If
 //! there is no usable password, only the files' metadata is hashed.
 
-use super::files::mount_id;
 use super::report::NODE_PASSWORD;
 use super::report::fingerprint::{FileHashes, Fingerprint, HostFacts, NIX_PROFILES, NixosGeneration, VolumeIdentity};
 use crate::settings::discovery::FileSystemRoot;
@@ -14,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use zeta_bft_core::protocol::types::Digest;
+use zeta_bft_host::disks::mount_id;
 use zeta_bft_host::files;
 
 /// Maximum size of a configuration file whose content is hashed, in bytes.

@@ -241,7 +241,6 @@ fn has_duplicated_hard_links(target: &RollbackTarget, copy: &[FileTree]) -> bool
 
 /// Fails unless the file system of `dir` has `needed` bytes free.
 pub(super) fn check_free_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
-    let stats = rustix::fs::statvfs(dir).at(dir)?;
-    let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+    let free = zeta_bft_host::disks::DiskSpace::measure(dir).at(dir)?.bytes.free;
     if free < needed { Err(RollbackError::NoSpace { path: dir.to_owned(), free, needed }) } else { Ok(()) }
 }

@@ -1,11 +1,11 @@
 use super::*;
 use std::sync::Arc;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, subject, vendor};
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::runbook::{MAX_RUNBOOKS, Runbook};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::runbook_v1::Answer;
 use zeta_bft_published::warnings::Warning;
@@ -94,12 +94,12 @@ async fn a_check_that_cannot_run_is_neither_true_nor_false() {
 
 #[tokio::test]
 async fn a_closed_call_gets_a_ballot_only_while_a_preventive_runbook_has_its_warning() {
-    let mut prune = RunbookSettings { warning: Some((PageCause::EvictionNear, "/var".into())), ..runbook("true") };
+    let mut prune = RunbookSettings { warning: Some((Cause::EvictionNear, "/var".into())), ..runbook("true") };
     prune.runbook.preventive = true;
     let voter = voter(vec![runbook("true"), prune]);
     let warn = |key: Option<&str>| {
         let warnings = key.map(|key| vec![Warning { key: key.into(), ..Warning::default() }]);
-        voter.warning_boards[&subject("lior")].set(PageCause::EvictionNear, warnings);
+        voter.warning_boards[&subject("lior")].set(Cause::EvictionNear, warnings);
     };
     warn(Some("/var/lib"));
     assert_eq!(vote(&voter, &call(false)).await, Some(vec![(1, true)]));

@@ -5,11 +5,13 @@ use super::*;
 use crate::destination::Destination::{self, Ntfy, PagerDuty};
 use crate::notice::Ack;
 use crate::pager::ack::{self, AckOrder};
-use zeta_bft_alerter::PageSeverity::{Critical, Warning};
-use zeta_bft_alerter::{BadSpells, DuePage, PageTrigger};
+use zeta_bft_alerter::{DuePage, PageTrigger};
+use zeta_bft_causes::Cause;
+use zeta_bft_causes::PageSeverity::{Critical, Warning};
+use zeta_bft_outages::BadSpells;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 const ALL: [Destination; 5] = [Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
 const WITH_OWN_ACK: [Destination; 2] = [Alertmanager(0), PagerDuty];
@@ -60,13 +62,29 @@ fn an_undo_brings_the_reminders_back() {
 }
 
 #[test]
+fn a_return_stays_acknowledged_only_with_the_same_cause() {
+    for (has_other_cause, expected) in [(false, &WITH_OWN_ACK[..]), (true, &ALL)] {
+        let mut bench = acknowledged();
+        let page = zeta_bft_alerter::DuePage {
+            topic: of_db("still_down"),
+            trigger: PageTrigger::Repeat,
+            severity: Warning,
+            span: zeta_bft_outages::OutageSpan::unbroken(40_000),
+            has_other_cause,
+            needs_person: false,
+        };
+        bench.at(50).queue_page(&page, "db is down".into());
+        assert_eq!(reached(&mut bench), expected);
+    }
+}
+
+#[test]
 fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
     for (case, cause, why, severity, since_ms) in [
         ("another fault", "still_down", PageTrigger::Changed, Warning, 0),
         ("another error", "still_down", PageTrigger::ErrorLine, Warning, 0),
         ("another cause", "ladder_spent", PageTrigger::Request, Warning, 0),
         ("a higher severity", "still_down", PageTrigger::Repeat, Critical, 0),
-        ("a new outage under the open page", "still_down", PageTrigger::Repeat, Warning, 40_000),
     ] {
         let mut bench = acknowledged();
         bench.page(50, cause, why, severity, since_ms);
@@ -75,7 +93,7 @@ fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
     }
 
     let mut bench = acknowledged();
-    bench.at(50).queue_resolved(&[of_db("still_down")], 50_000, None);
+    bench.at(50).queue_resolved(&[of_db("still_down")], 50_000, None, &[]);
     assert_eq!(reached(&mut bench), ALL);
     bench.page(60, "still_down", PageTrigger::First, Warning, 0);
     bench.deliver();
@@ -87,9 +105,8 @@ fn page_on(topic: Topic, why: PageTrigger) -> DuePage {
         topic,
         trigger: why,
         severity: Warning,
-        since_ms: 0,
-        is_only_noticed: false,
-        earlier_spells: None,
+        span: zeta_bft_outages::OutageSpan::unbroken(0),
+        has_other_cause: false,
         needs_person: false,
     }
 }
@@ -98,8 +115,10 @@ fn page_on(topic: Topic, why: PageTrigger) -> DuePage {
 fn a_fault_that_comes_and_goes_stays_acknowledged() {
     let mut bench = acknowledged();
     let earlier = Some(BadSpells { since_ms: 0, down_ms: 20_000 });
-    let page =
-        DuePage { since_ms: 40_000, earlier_spells: earlier, ..page_on(of_db("still_down"), PageTrigger::Repeat) };
+    let page = DuePage {
+        span: zeta_bft_outages::OutageSpan { since_ms: 40_000, earlier_spells: earlier, ..Default::default() },
+        ..page_on(of_db("still_down"), PageTrigger::Repeat)
+    };
     bench.at(50).queue_page(&page, "db is down".into());
     assert_eq!(reached(&mut bench), WITH_OWN_ACK);
 }
@@ -119,10 +138,9 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
 #[test]
 fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
     let problem = |kind| Problem::new(kind, Severity::Error, "", "");
-    let disk = Problem { key: Some("/srv".into()), ..problem(ProblemKind::Disk) };
-    let units =
-        Problem { affected_items: vec!["a.service".into(), "b.service".into()], ..problem(ProblemKind::UnitFailed) };
-    let units = units.with_page_cause(zeta_bft_core::protocol::warden::PageCause::UnitFailed);
+    let disk = Problem { key: Some("/srv".into()), ..problem(Cause::Disk) };
+    let units = Problem { affected_items: vec!["a.service".into(), "b.service".into()], ..problem(Cause::UnitFailed) };
+    let units = units;
     let listed = [disk, units].map(|problem| problem.to_listed_problem().unwrap());
 
     let mut bench = Bench::new();

@@ -4,20 +4,20 @@ use super::*;
 use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::NoticeDispatcher;
-use zeta_bft_alerter::{
-    self as alerter, Alerter, AlerterFacts, AlerterSettings, ClockReading, DuePage, NodeFacts, PageTrigger,
-};
+use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, AlerterSettings, DuePage, NodeFacts, PageTrigger};
+use zeta_bft_causes::Cause;
+use zeta_bft_outages::ClockReading;
 use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
+use zeta_bft_status::problems::{Problem, Severity};
 
 pub(super) fn now(second: u64) -> ClockReading {
     ClockReading { boot: at(second), unix_ms: second * 1000 }
 }
 
 pub(super) fn of_db(cause: &str) -> Topic {
-    Topic { subject: Some("db".into()), ..Topic::for_node(cause) }
+    Topic { subject: Some("db".into()), ..Topic::for_node(zeta_bft_causes::Cause::from_word(cause).unwrap()) }
 }
 
 pub(super) struct Bench {
@@ -42,7 +42,7 @@ impl Bench {
         second: u64,
         cause: &str,
         why: PageTrigger,
-        severity: alerter::PageSeverity,
+        severity: zeta_bft_causes::PageSeverity,
         since_ms: u64,
     ) {
         let outage =
@@ -53,9 +53,8 @@ impl Bench {
                 topic: of_db(cause),
                 trigger: why,
                 severity,
-                since_ms,
-                is_only_noticed: false,
-                earlier_spells: None,
+                span: zeta_bft_outages::OutageSpan::unbroken(since_ms),
+                has_other_cause: false,
                 needs_person: false,
             },
             text,
@@ -76,7 +75,7 @@ impl Bench {
 fn a_repeat_is_a_reminder_only_where_its_page_has_arrived() {
     let mut bench = Bench::new();
     let mut send = |pages: &[PageTrigger]| {
-        pages.iter().for_each(|why| bench.page(1, "still_down", *why, alerter::PageSeverity::Critical, 0));
+        pages.iter().for_each(|why| bench.page(1, "still_down", *why, zeta_bft_causes::PageSeverity::Critical, 0));
         bench.deliver().into_iter().find(|notice| notice.destination == Ntfy).unwrap().is_reminder
     };
 
@@ -88,9 +87,9 @@ fn a_repeat_is_a_reminder_only_where_its_page_has_arrived() {
 #[test]
 fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
     let mut bench = Bench::new();
-    bench.page(1, "still_down", PageTrigger::First, alerter::PageSeverity::Critical, 0);
-    bench.page(2, "ladder_spent", PageTrigger::Request, alerter::PageSeverity::Critical, 0);
-    bench.at(9).queue_resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None);
+    bench.page(1, "still_down", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 0);
+    bench.page(2, "ladder_spent", PageTrigger::Request, zeta_bft_causes::PageSeverity::Critical, 0);
+    bench.at(9).queue_resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None, &[]);
 
     let notices = bench.deliver();
     let count = |to| notices.iter().filter(|notice| notice.destination == to && notice.ended_ms.is_some()).count();
@@ -104,7 +103,7 @@ fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
 fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnosis() {
     let mut bench = Bench::new();
     let mut page = |second, why, since_ms| {
-        bench.page(second, "ladder_spent", why, alerter::PageSeverity::Critical, since_ms);
+        bench.page(second, "ladder_spent", why, zeta_bft_causes::PageSeverity::Critical, since_ms);
         bench.sent.set_diagnosis(&[of_db("ladder_spent")].into(), Some("d"));
         bench.deliver().pop().map(|notice| (notice.started_ms, notice.diagnosis.is_some())).unwrap()
     };
@@ -118,15 +117,15 @@ fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnos
 /// The notices of an outage that gets worse, is repeated, asks for a person and ends.
 pub(crate) fn outage_with_news() -> Vec<Notice> {
     let mut bench = Bench::new();
-    bench.page(1, "environment", PageTrigger::First, alerter::PageSeverity::Warning, 0);
+    bench.page(1, "environment", PageTrigger::First, zeta_bft_causes::PageSeverity::Warning, 0);
     let mut notices = bench.deliver();
     for why in [PageTrigger::Worse, PageTrigger::Repeat, PageTrigger::Request] {
-        bench.page(2, "environment", why, alerter::PageSeverity::Critical, 0);
+        bench.page(2, "environment", why, zeta_bft_causes::PageSeverity::Critical, 0);
         notices.extend(bench.deliver());
     }
     assert!(notices.iter().all(|notice| notice.ended_ms.is_none()));
 
-    bench.at(9).queue_resolved(&[of_db("environment")], 5000, None);
+    bench.at(9).queue_resolved(&[of_db("environment")], 5000, None, &[]);
     notices.extend(bench.deliver());
     notices
 }
@@ -135,14 +134,14 @@ pub(crate) fn outage_with_news() -> Vec<Notice> {
 fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_down() {
     for failure in [Err("down".into()), rejected()] {
         let mut bench = Bench::new();
-        bench.page(1, "ladder_spent", PageTrigger::First, alerter::PageSeverity::Critical, 0);
+        bench.page(1, "ladder_spent", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 0);
         bench.deliver();
-        bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None);
+        bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None, &[]);
         while let Some(notice) = bench.queue.take_due(at(0)) {
             bench.queue.record_attempt(at(0), 0, &notice, failure.clone());
         }
 
-        bench.page(3, "budget_spent", PageTrigger::First, alerter::PageSeverity::Critical, 3000);
+        bench.page(3, "budget_spent", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 3000);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
         assert_eq!((last.topic, last.over_ms, bench.queue.next_attempt_time()), (of_db("budget_spent"), None, None));
     }
@@ -151,11 +150,11 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
 #[test]
 fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
     let mut bench = Bench::new();
-    bench.page(1, "ladder_spent", PageTrigger::First, alerter::PageSeverity::Critical, 0);
-    bench.page(2, "still_stopped", PageTrigger::First, alerter::PageSeverity::Warning, 0);
+    bench.page(1, "ladder_spent", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 0);
+    bench.page(2, "still_stopped", PageTrigger::First, zeta_bft_causes::PageSeverity::Warning, 0);
 
     for (cause, expected) in [("still_stopped", Some("db is down")), ("ladder_spent", None)] {
-        bench.at(3).queue_resolved(&[of_db(cause)], 3000, None);
+        bench.at(3).queue_resolved(&[of_db(cause)], 3000, None, &[]);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
         assert_eq!(last.still_open.as_deref(), expected);
     }
@@ -185,8 +184,12 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
             listed_problems: problem.iter().filter_map(Problem::to_listed_problem).collect(),
             ..NodeFacts::default()
         };
-        for notice in alerter.step(now(second), AlerterFacts { warden: &Default::default(), node: &node }) {
-            let what = if let alerter::Notice::Page(page) = notice { page.topic.cause } else { "end".to_owned() };
+        for notice in alerter.step(
+            now(second),
+            AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &node },
+        ) {
+            let what =
+                if let alerter::Notice::Page(page) = notice { page.topic.cause.to_string() } else { "end".to_owned() };
             sent.push(format!("{second} {what}"));
         }
     }
@@ -196,9 +199,9 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 /// A subject's health pages from the protocol core's facts, which the simulator checks.
 #[test]
 fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
-    for &kind in ProblemKind::ALL.iter().filter(|kind| !kind.is_health()) {
+    for &kind in Cause::ALL.iter().filter(|kind| !kind.is_health() && **kind != Cause::UncleanBoot) {
         let error = Problem::new(kind, Severity::Error, "text", "next step");
-        let about_subject = Some(error.clone().with_subject("otto")).filter(|_| kind != ProblemKind::NoQuorum);
+        let about_subject = Some(error.clone().with_subject("otto")).filter(|_| kind != Cause::NoQuorum);
         for error in about_subject.into_iter().chain([error]) {
             assert_eq!(notices_for(&[(301, Some(error.clone()))]).len(), 1, "{error:?}");
             assert_eq!(notices_for(&[(3901, Some(error.clone()))]).len(), 2, "{error:?}");

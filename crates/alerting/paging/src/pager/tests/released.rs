@@ -41,16 +41,26 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     sent.restore(Timestamp::ZERO, spool.alerts);
     let mut alerter =
         Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), memory);
-    assert!(alerter.problem_starts().outages["crasher"] < start * 1000);
+    assert!(alerter.page_state().open_outages["crasher"] < start * 1000);
 
     for second in start..start + 200 {
-        for notice in alerter.step(now(second), AlerterFacts { warden: &Default::default(), node: &Default::default() })
-        {
+        for notice in alerter.step(
+            now(second),
+            AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &Default::default() },
+        ) {
             let Notice::Resolved { topics, .. } = notice else { panic!("{notice:?}") };
             assert!(topics.iter().all(|topic| open.remove(topic)), "{topics:?}");
         }
     }
     assert_eq!(open, BTreeSet::new());
+}
+
+/// The warden moves these into its log of outages, and tests that.
+fn remove_imported_waits(memory: &mut serde_json::Value) {
+    let groups = memory.as_array_mut().unwrap().iter_mut().filter(|group| group["group"].get("subject").is_some());
+    for group in groups.map(|group| group.as_object_mut().unwrap()) {
+        group.retain(|key, _| !["was_only_unseen", "waiting_since_ms", "spells"].contains(&key.as_str()));
+    }
 }
 
 #[test]
@@ -67,16 +77,19 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
     ] {
         let released = recorded(name);
         let spool = Spool::parse(released.as_bytes()).unwrap();
-        assert_whole(&spool, &released);
+        let mut kept: serde_json::Value = serde_json::from_str(&released).unwrap();
+        remove_imported_waits(&mut kept["memory"]);
+        assert_whole(&spool, &kept.to_string());
 
         // The memory is taken as it is, because the recording is of another boot.
-        let memory = &serde_json::from_str::<serde_json::Value>(&released).unwrap()["memory"];
+        let mut memory = serde_json::from_str::<serde_json::Value>(&released).unwrap()["memory"].take();
         let start = spool.alerts.iter().filter_map(|page| page.raised_ms).max().unwrap() / 1000 + 600;
         let mut sent = SentAlerts::default();
         sent.restore(Timestamp::ZERO, spool.alerts);
         let saved = serde_json::from_value(memory.clone()).unwrap();
         let alerter = Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), saved);
 
+        remove_imported_waits(&mut memory);
         assert_whole(&alerter.memory(), &memory.to_string());
     }
 }

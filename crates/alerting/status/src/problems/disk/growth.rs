@@ -3,10 +3,11 @@
 //! Only a persona's own user can see its home and its `/tmp`, so its wrapper measures them and publishes the result.
 //! The persona can write that report, so the report only adds a notice, and the path in it is quoted.
 
-use crate::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use crate::problems::{Problem, Severity, SurveyedNode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
@@ -63,5 +64,5 @@ fn growth_problem(personas: &str, DiskGrowth { bytes, files, mostly_in }: &DiskG
         RECENT_WRITE_AGE.as_secs() / 3600,
         untrusted::safe_quote(mostly_in)
     );
-    Problem { key: Some(personas.to_owned()), ..Problem::new(ProblemKind::Disk, Severity::Notice, text, NEXT_STEP) }
+    Problem { key: Some(personas.to_owned()), ..Problem::new(Cause::Disk, Severity::Notice, text, NEXT_STEP) }
 }

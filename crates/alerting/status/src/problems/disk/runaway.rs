@@ -1,6 +1,7 @@
 //! Names the personas that a wrapper has blocked because their ticks were filling a file system.
 
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::problems::{Problem, Severity};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_published::runaway::RunawayTick;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
@@ -24,13 +25,10 @@ fn runaway_problem(host: &PersonaId, persona: &PersonaId, runaway: &RunawayTick)
     );
     if persona == host {
         let text = format!("{persona}'s {runaway}");
-        return Problem::new(ProblemKind::Disk, Severity::Notice, text, next_step).with_subject(persona.as_str());
+        return Problem::new(Cause::Disk, Severity::Notice, text, next_step).with_subject(persona.as_str());
     }
 
     // The agents do not see a guest's ticks, so no other page names its file.
     let text = format!("in {host}'s wrapper, {persona}'s {runaway}");
-    Problem {
-        key: Some(format!("disk_{host}")),
-        ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step)
-    }
+    Problem { key: Some(format!("disk_{host}")), ..Problem::new(Cause::Stalled, Severity::Warning, text, next_step) }
 }

@@ -1,6 +1,6 @@
 //! Finds what depends on which file system, so that a full disk's page inhibits only the pages about its own effects.
 
-use super::{FullDisk, mount_point, paged_directories};
+use super::{FullDisk, paged_directories};
 use crate::problems::SurveyedNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -51,5 +51,5 @@ fn mount_point_keys(directories: &[PathBuf]) -> BTreeSet<String> {
 }
 
 fn mount_point_key(directory: &Path) -> Option<String> {
-    Some(mount_point(directory)?.display().to_string())
+    Some(zeta_bft_host::disks::mount_point(directory).ok()?.display().to_string())
 }

@@ -1,10 +1,10 @@
 //! The faults of the gallery.
 
 use super::example::{Example, START_MS};
-use crate::problems::{Problem, ProblemKind, Severity};
+use crate::problems::{Problem, Severity};
 use crate::response::details::{K3sChange, QuorumFinding, RunDetails, SubjectDetails, TickDetails};
 use std::time::Duration;
-use zeta_bft_alerter::BadSpells;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::FaultClass::{Broken, Crash, Environment, Hang, Operator, Unknown};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason, RunResult, StopStage, UnitContext, UnitNote};
@@ -22,6 +22,7 @@ use zeta_bft_core::protocol::warden::facts::{
     AutoRestarts, NextAction, PlannedRepair, RepairObstacle, RestartBlocker, Restraint, RetryOutlook, Setback,
     SetbackKind, SubjectHealth, UndoResult, VoteStatus,
 };
+use zeta_bft_outages::BadSpells;
 use zeta_bft_published::settings_note::{RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage};
 
 const LADDER: [&str; 4] = ["restart", "reset-failed", "reset-failed", "reset-failed"];
@@ -213,7 +214,7 @@ fn without_repair() -> Vec<(&'static str, Example)> {
     };
     let step_hangs = RepairObstacle::StepHangs { step: ActionKind::Restart, class: Crash, is_stopping: false };
     let start_executor = "To allow repairs again, run `systemctl start zeta-bft-hand.socket`.";
-    let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
+    let executor = Problem::new(Cause::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
 
     vec![
         (

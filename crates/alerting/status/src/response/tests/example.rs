@@ -10,7 +10,8 @@ use crate::site::LocalSetup;
 use crate::tracker::ProblemTracker;
 use crate::{ViewContext, view_without_status};
 use std::time::Duration;
-use zeta_bft_alerter::{self as alerter, Alerter, BadSpells, ClockReading, DuePage, NodeFacts, Notice};
+use zeta_bft_alerter::{self as alerter, Alerter, DuePage, NodeFacts, Notice};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::{all_well, healthy, now, policy, said};
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
@@ -18,10 +19,10 @@ use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::{SubjectStatus, WardenView};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{Fault, NextAction, Outage, SubjectFacts, SubjectHealth, WardenFacts};
 use zeta_bft_core::wire::v1::{ActionView, HistoryEntry};
 use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_outages::{BadSpells, ClockReading};
 
 /// When each fault begins, in Unix milliseconds.
 pub(super) const START_MS: u64 = 1_800_000_000_000;
@@ -125,11 +126,11 @@ impl Example {
         self
     }
 
-    pub(super) fn page(&self) -> (PageCause, PageText) {
+    pub(super) fn page(&self) -> (Cause, PageText) {
         let facts = WardenFacts { subjects: vec![self.facts.clone()], ..WardenFacts::default() };
         let (page, now_ms) = first_page(&facts);
-        let page = DuePage { earlier_spells: self.earlier, ..page };
-        let cause = page.topic.known_cause().expect("the alerter has paged with it");
+        let page = DuePage { span: zeta_bft_outages::OutageSpan { earlier_spells: self.earlier, ..page.span }, ..page };
+        let cause = page.topic.cause;
 
         let site = LocalSetup::from_policy(Some(&self.policy), true);
         let overview = self.overview(&facts, &site, now_ms);
@@ -141,7 +142,7 @@ impl Example {
         let listed = overview.health_or_repair_problem(&subject.name).and_then(|problem| problem.prospect.clone());
         let prospect = &listed.unwrap_or_else(|| RepairProspect::from_view(view, subject, &site));
 
-        let span = Some(crate::span::OutageSpan { since_ms: page.since_ms, earlier_spells: page.earlier_spells });
+        let span = Some(page.span);
         let page = Some(PageInDelivery { cause, outage: queued.outage.as_ref() });
         let situation = SubjectSituation { view, subject, prospect, problems, setup: &site, span, page, now_ms };
         let response = decide_response(situation, Some(&self.details));
@@ -174,9 +175,10 @@ impl Example {
     pub(super) fn overview(&self, facts: &WardenFacts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
         let tracker = ProblemTracker::new(site.clone(), Timestamp::ZERO);
         tracker.set_surveyed_problems(self.others.clone());
-        tracker.set_facts(facts.clone());
+        tracker.set_facts(facts.clone(), &crate::tests::log_of(facts, now_ms));
 
         let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
+        let view = zeta_bft_core::fixture::assessed(&view, &self.policy);
         let at = ViewContext {
             roster: &roster(),
             policy: &self.policy,
@@ -201,12 +203,12 @@ pub(super) fn first_page(facts: &WardenFacts) -> (DuePage, u64) {
         alerter::AlerterSettings { fleet_wait: Duration::from_mins(5), ..alerter::AlerterSettings::default() };
     let mut alerter = Alerter::new(settings, at(0));
 
-    let page_at = |second| match alerter
-        .step(at(second), alerter::AlerterFacts { warden: facts, node: &NodeFacts::default() })
-        .pop()?
-    {
-        Notice::Page(page) => Some((page, at(second).unix_ms)),
-        _ => None,
+    let mut log = zeta_bft_outages::OutageLog::resume(Default::default(), Default::default(), now());
+    let page_at = |second| {
+        log.observe(at(second), facts);
+        let facts = alerter::AlerterFacts { warden: facts, downtimes: &log.downtimes(), node: &NodeFacts::default() };
+        let Notice::Page(page) = alerter.step(at(second), facts).pop()? else { return None };
+        Some((page, at(second).unix_ms))
     };
     (0..7200).find_map(page_at).unwrap_or_else(|| panic!("no page about {facts:?}"))
 }

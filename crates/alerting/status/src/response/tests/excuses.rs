@@ -7,10 +7,10 @@ use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::Topic;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, PendingWork, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::types::Incarnation;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{SubjectHealth, WardenFacts};
 
 /// Makes `pending` begin at the time of the gallery's views, less this many seconds.
@@ -56,7 +56,7 @@ fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_p
 
     let warning = warning_after(10, &BTreeMap::new()).unwrap();
     assert_eq!(warning.text, "shop has been reloading for over 10 min, and gets no repair until that ends");
-    assert_eq!(warning.page_cause(), Some(PageCause::Stalled));
+    assert_eq!(warning.page_cause(), Some(Cause::Stalled));
 
     let known = [(warning.to_listed_problem().unwrap().topic, 0)].into();
     assert_eq!(warning_after(0, &known), Some(warning));

@@ -4,14 +4,14 @@ use super::example::{Example, first_page};
 use crate::page_text::PageText;
 use crate::site::LocalSetup;
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{Blindness, FleetFacts, JournalFault, SubjectHealth, WardenFacts};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 
-pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
+pub(super) fn pages() -> impl Iterator<Item = (&'static str, (Cause, PageText))> {
     let none = WardenFacts::default;
     let stalled = Some(JournalFault::Stalled(Duration::from_secs(30)));
 
@@ -31,7 +31,12 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageTex
 /// The fleet process words its alerts itself. This text is constructed.
 fn silent_node() -> FleetAlert {
     let text = "node-3 has stopped reporting. Check the machine.".to_owned();
-    FleetAlert { cause: PageCause::FleetStale, text, since_ms: None, absences: Vec::new() }
+    FleetAlert {
+        cause: zeta_bft_core::protocol::warden::gate::FleetCause::Stale,
+        text,
+        since_ms: None,
+        absences: Vec::new(),
+    }
 }
 
 fn of_fleet(alerts: Vec<FleetAlert>) -> WardenFacts {
@@ -41,7 +46,7 @@ fn of_fleet(alerts: Vec<FleetAlert>) -> WardenFacts {
     }
 }
 
-fn of_stop() -> (PageCause, PageText) {
+fn of_stop() -> (Cause, PageText) {
     let mut example = Example::failing("shop", FaultClass::Operator, Reason::Stopped);
     example.facts.health = SubjectHealth::Stopped { is_own_stop: true };
     example.facts.outage = None;
@@ -49,8 +54,8 @@ fn of_stop() -> (PageCause, PageText) {
     page(&example, &WardenFacts { subjects: vec![example.facts.clone()], ..WardenFacts::default() })
 }
 
-fn page(example: &Example, facts: &WardenFacts) -> (PageCause, PageText) {
+fn page(example: &Example, facts: &WardenFacts) -> (Cause, PageText) {
     let (page, now_ms) = first_page(facts);
     let overview = example.overview(facts, &LocalSetup::from_policy(Some(&example.policy), true), now_ms);
-    (page.topic.known_cause().unwrap(), PageText::from_due_page(&page, &overview, facts, now_ms))
+    (page.topic.cause, PageText::from_due_page(&page, &overview, facts, now_ms))
 }

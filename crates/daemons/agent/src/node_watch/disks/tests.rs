@@ -1,17 +1,18 @@
 use super::*;
 use std::time::Duration;
-use zeta_bft_status::problems::disk::space::DiskSpace;
+use zeta_bft_host::disks::DiskSpace;
 
 const GIB: u64 = 1 << 30;
-const NO_LIMIT: FreeAndTotal = FreeAndTotal { free: 0, total: 0 };
+const NO_LIMIT: FreeAndTotal = FreeAndTotal { free: 0, total: 0, withheld: 0 };
 
 fn at(minute: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_mins(minute)
 }
 
 fn disk(path: &str, free: u64, total: u64) -> LocalDisk {
-    let space = Some(DiskSpace { bytes: FreeAndTotal { free, total }, inodes: NO_LIMIT });
-    LocalDisk { path: path.into(), pool: "tank".into(), space, ..LocalDisk::default() }
+    let space =
+        Some(DiskSpace { bytes: FreeAndTotal { free, total, withheld: 0 }, inodes: NO_LIMIT, looks_read_only: false });
+    LocalDisk { mount_points: vec![path.into()], path: path.into(), pool: "tank".into(), space, ..LocalDisk::default() }
 }
 
 fn texts(checked: &CheckedWarnings) -> Vec<String> {
@@ -86,8 +87,11 @@ fn a_disk_that_hovers_at_the_limit_stays_low() {
 
 #[test]
 fn a_pool_has_one_warning_about_its_scarcest_resource() {
-    let space =
-        DiskSpace { bytes: FreeAndTotal { free: 4, total: 100 }, inodes: FreeAndTotal { free: 10, total: 1000 } };
+    let space = DiskSpace {
+        bytes: FreeAndTotal { free: 4, total: 100, withheld: 0 },
+        inodes: FreeAndTotal { free: 10, total: 1000, withheld: 0 },
+        looks_read_only: false,
+    };
     let disks = [disk("/tank", 4, 90), LocalDisk { space: Some(space), ..disk("/tank/my mail", 0, 0) }];
 
     let checked = LowDiskTracker::new(at(0)).check_for_warnings(at(0), &disks);

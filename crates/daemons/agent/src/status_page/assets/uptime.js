@@ -107,6 +107,7 @@ function barRow(bar, boots, range) {
   const periods = bar.periods.map((p) => ({ ...p, start_ms: Math.max(p.start_ms, from), end_ms: Math.min(p.end_ms, now) }))
     .filter((p) => p.start_ms < p.end_ms);
   const repairs = bar.repairs.filter((r) => r.at_ms >= from && r.at_ms <= now);
+  const haveRun = repairs.filter((r) => r.result !== "not_run");
 
   const blocks = periods.map(({ state, start_ms, end_ms }) => {
     const block = el(`i.period.${state}`);
@@ -126,7 +127,7 @@ function barRow(bar, boots, range) {
     ...within(bar.outages, range).flatMap((outage) => outageTarget(bar, outage, range)));
 
   const [style, word] = BAR_STATES[bar.state] ?? ["unknown", "not known"];
-  return el("div.bar", el("b", bar.name), state(style, word), el("span.muted", totals(periods, repairs.length, range)), track, axis(range));
+  return el("div.bar", el("b", bar.name), state(style, word), el("span.muted", totals(periods, haveRun.length, range)), track, axis(range));
 }
 
 /** Lists the outages and reboots, newest first. @param {Bar[]} bars @param {Boot[]} boots @param {Range} range */

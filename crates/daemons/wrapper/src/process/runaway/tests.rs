@@ -26,13 +26,23 @@ const RUNAWAY: Case = Case {
 /// The second at which the tick is ended, within 10 minutes.
 fn ended_at(case: Case) -> Option<u64> {
     let at = |second| Timestamp::ZERO + Duration::from_secs(second);
-    let space = |second| DiskSample { at: at(second), device: 1, total: TOTAL * MIB, free: (case.free)(second) * MIB };
+    let space = |second| DiskSample {
+        at: at(second),
+        device: FileSystemId::default(),
+        total: TOTAL * MIB,
+        free: (case.free)(second) * MIB,
+    };
     let disks = DiskMonitor::default();
     let mut samples = WriteHistory::new(at(0));
     disks.record(space(0));
 
     (1..600).find(|&second| {
-        let file = OpenFile { link: "log".into(), bytes: (case.file)(second) * MIB, age: case.age };
+        let file = OpenFile {
+            file_system: FileSystemId::default(),
+            link: "log".into(),
+            bytes: (case.file)(second) * MIB,
+            age: case.age,
+        };
         let files = BTreeMap::from([(FileId { device: 1, inode: 1 }, file)]);
         samples.push(WriteSample {
             at: at(second),
@@ -42,7 +52,11 @@ fn ended_at(case: Case) -> Option<u64> {
         });
         disks.record(space(second));
 
-        let disk = DiskChange { before: disks.emptiest_sample(1).unwrap(), now: space(second), is_tmpfs: false };
+        let disk = DiskChange {
+            before: disks.emptiest_sample(FileSystemId::default()).unwrap(),
+            now: space(second),
+            is_tmpfs: false,
+        };
         samples.runaway_file(&disk, case.levels).is_some()
     })
 }
@@ -96,10 +110,10 @@ fn any_other_tick_goes_on() {
 #[test]
 fn the_kubelets_thresholds_apply_only_to_its_own_devices() {
     let dir = tempfile::tempdir().unwrap();
-    let device = dir.path().metadata().unwrap().dev();
+    let device = FileSystemId::of(dir.path()).unwrap();
     let directories = [dir.path().join("rancher/k3s")];
 
     assert_eq!(levels_for(device, &directories), K3S_LEVELS);
-    assert_eq!(levels_for(device + 1, &directories), DEFAULT_LEVELS);
+    assert_eq!(levels_for(FileSystemId::default(), &directories), DEFAULT_LEVELS);
     assert_eq!(levels_for(device, &[]), DEFAULT_LEVELS);
 }

@@ -1,24 +1,25 @@
 //! Decides when a persona with `quiet_interval` runs its model. No I/O.
 
 use std::time::Duration;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::recent_ticks::RECOVERY_TICKS;
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::problems::{ProblemKind, Severity};
+use zeta_bft_status::problems::Severity;
 
 /// The most ticks that changes of the node's problems cause within one `quiet_interval`.
 const MAX_TICKS_FOR_CHANGES: usize = 6;
 
 /// The kind and subject of each problem that degrades the node. Texts are left out, because they hold ages and counts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ProblemSet(Vec<(ProblemKind, Option<String>)>);
+pub(super) struct ProblemSet(Vec<(Cause, Option<String>)>);
 
 impl ProblemSet {
     pub(crate) fn from_overview(overview: Option<&NodeOverview>) -> Self {
-        let Some(overview) = overview else { return Self(vec![(ProblemKind::WardenDown, None)]) };
+        let Some(overview) = overview else { return Self(vec![(Cause::WardenDown, None)]) };
         let degrading = overview.problems.iter().filter(|problem| problem.severity > Severity::Notice);
 
-        let mut problems: Vec<_> = degrading.map(|problem| (problem.kind, problem.subject.clone())).collect();
+        let mut problems: Vec<_> = degrading.map(|problem| (problem.cause, problem.subject.clone())).collect();
         problems.sort();
         Self(problems)
     }

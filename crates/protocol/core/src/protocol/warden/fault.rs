@@ -100,7 +100,7 @@ impl Fault {
     }
 
     /// The fault as it is known after the report `newer`, which may lack a detail that was seen before.
-    pub(super) fn updated_with(self, newer: Self) -> Self {
+    pub fn updated_with(self, newer: Self) -> Self {
         // Do not carry `FirstLogin` over. One good tick shows that the persona has worked, even if that tick is not
         // enough to end its incident.
         if self.differs_from(newer) || self.is_first_login() {
@@ -144,6 +144,19 @@ impl fmt::Display for Fault {
             Some(FaultDetail::FirstLogin) => f.write_str(" first"),
             Some(FaultDetail::Cause(digest)) => write!(f, " cause {digest}"),
         }
+    }
+}
+
+impl serde::Serialize for Fault {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for Fault {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Self::parse(&text).ok_or_else(|| serde::de::Error::custom(format!("unknown fault `{text}`")))
     }
 }
 

@@ -11,7 +11,7 @@
 pub use crate::protocol::kernel::{FleetGateStatus, FleetHold};
 
 use super::moves::EpisodeMove;
-use super::{EpisodeState, PageCause, RecoveredJournal, Subject, VOTABLE_CLASSES, Warden};
+use super::{EpisodeState, RecoveredJournal, Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{ActionPhase, RunningAction};
 use crate::protocol::evidence::{FaultClass, UnitReading};
@@ -51,7 +51,7 @@ pub struct FleetReport {
     pub blocker: Option<String>,
     pub alerts: Vec<FleetAlert>,
     /// Alerts whose condition the fleet process has checked and found absent.
-    pub cleared: Vec<PageCause>,
+    pub cleared: Vec<FleetCause>,
 }
 
 /// The fleet process's latest report.
@@ -63,13 +63,33 @@ pub struct FleetFacts {
     pub reachable_at: Timestamp,
     pub alerts: Vec<FleetAlert>,
     /// The alerts that were checked and do not apply. `None` before the first report.
-    pub cleared: Option<Vec<PageCause>>,
+    pub cleared: Option<Vec<FleetCause>>,
 }
+
+crate::protocol::evidence::closed_set!(
+    /// The pages that the fleet process may ask for.
+    FleetCause {
+        /// etcd does not answer.
+        Unreachable = "fleet_unreachable",
+        /// The fleet's circuit breaker has tripped, so no running k3s is restarted until `zeta-bft fleet resume`.
+        Breaker = "fleet_breaker",
+        /// A node has kept its repair slot, the fleet's permission to restart k3s, for too long.
+        SlotStuck = "fleet_slot_stuck",
+        /// A node of the fleet has stopped reporting.
+        Stale = "fleet_stale",
+        /// One of this node's certificates for etcd expires soon.
+        Credential = "fleet_credential",
+        /// A member of etcd is down.
+        EtcdMember = "fleet_etcd_member",
+        /// etcd has raised an alarm.
+        EtcdAlarm = "fleet_etcd_alarm",
+    }
+);
 
 /// A problem of the fleet that this node should page for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FleetAlert {
-    pub cause: PageCause,
+    pub cause: FleetCause,
     pub text: String,
     /// When the problem began, in Unix milliseconds, if the fleet process knows.
     pub since_ms: Option<u64>,
@@ -136,7 +156,7 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now();
         let gate = self.fleet_gate.as_mut()?;
 
-        if report.cleared.contains(&PageCause::FleetUnreachable) {
+        if report.cleared.contains(&FleetCause::Unreachable) {
             gate.fleet.reachable_at = now;
         }
         gate.fleet.alerts = report.alerts;

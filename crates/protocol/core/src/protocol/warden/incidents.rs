@@ -117,6 +117,12 @@ impl RepairHistory {
     }
 }
 
+impl Subject {
+    pub(super) fn is_probed_service(&self) -> bool {
+        self.policy.kind == SubjectKind::Unit && self.policy.rules.has_probe
+    }
+}
+
 impl<C: StatementCodec> Warden<C> {
     /// Reads from the receipts which fault k3s's used steps were for. Other subjects keep no steps after a recovery.
     pub(super) fn recover_incidents(&mut self, name: &SubjectName, recovered: &RecoveredJournal) {
@@ -263,11 +269,10 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether the current step has run in this incident, and the unit has not worked since. That happens when it was
-    /// restarted after a crash, and then never passes its probe.
+    /// Whether the current step has run in this incident, and the service has not passed its probe since.
     pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
         let repairs = &subject.proposer.incidents.repairs;
-        subject.policy.kind == SubjectKind::Unit
+        subject.is_probed_service()
             && subject.ledger.has_tried(subject.episode.rung)
             && repairs.has_run_step
             && repairs.aftermath == RepairAftermath::Down

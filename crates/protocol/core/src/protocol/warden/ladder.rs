@@ -67,7 +67,9 @@ impl<C: StatementCodec> Warden<C> {
         let subject = self.subject(name);
         let was_broken = subject.state.class() == Some(FaultClass::Broken);
         let works = self.quorum_reports_working(subject);
-        let reason = if was_broken && !works {
+        let reason = if subject.is_probed_service() && !works {
+            StateReason::ProbeNotPassed
+        } else if was_broken && !works {
             StateReason::Blocked
         } else if subject.proposer.has_step_lost_credit {
             StateReason::RecoveredLater

@@ -10,8 +10,9 @@
 //! How a repair is judged:
 //!
 //! * After a repair for CRASH or HANG, a quorum for HANG means that the repair failed. A quorum for BROKEN is a
-//!   different fault, and starts a new episode. A service that has not passed its probe in between gets the next step,
-//!   not the same one again.
+//!   different fault, and starts a new episode.
+//! * A service that runs without passing its probe when `settle` ends is not known to be helped, and its episode ends.
+//!   If it crashes or is found BROKEN before a pass, it gets the next step, not the same one again.
 //! * After a repair for BROKEN, a persona is judged by its next tick, at the latest after `tick_limit`. If its wrapper
 //!   stops answering in the meantime, it is challenged as usual. A service has recovered as soon as a quorum sees its
 //!   probe pass. Everything else is judged when `settle` ends. That time begins when systemd's job has ended, and a
@@ -95,7 +96,7 @@ pub(super) enum EpisodeMove {
     Retry(Rung),
     /// Returns to Held after a retry, or calls one off.
     EndRetry,
-    /// The repair helped: the episode ends.
+    /// The fault is gone after a repair: the episode ends.
     Recover,
     /// The subject has recovered since its repair, and now has a different fault: the episode ends.
     EndJudgement(StateReason),
@@ -269,7 +270,7 @@ impl<C: StatementCodec> Warden<C> {
         if class == FaultClass::Broken && subject.proposer.unjudged_step == Some(subject.episode.rung) {
             return Some(EpisodeMove::NextStep(StateReason::NotHelped));
         }
-        if class == FaultClass::Broken && self.has_step_failed(subject) {
+        if self.has_step_failed(subject) {
             return Some(EpisodeMove::NextStep(StateReason::NotHelped));
         }
         if self.is_step_futile(subject, subject.episode.rung, &tally) {
@@ -361,7 +362,9 @@ impl<C: StatementCodec> Warden<C> {
         // counts against the repair only once the recovery time is over.
         let probed = class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
 
-        if (can_judge || probed) && self.quorum_reports_up(subject, class) {
+        if ((can_judge || probed) && self.quorum_reports_up(subject, class))
+            || (is_due && self.quorum_reports_unproven(subject))
+        {
             Some(EpisodeMove::Recover)
         } else if can_judge && self.is_hung_after_broken_repair(subject, class) {
             Some(EpisodeMove::DeferJudgement)
@@ -393,7 +396,7 @@ impl<C: StatementCodec> Warden<C> {
     ) -> Option<EpisodeMove> {
         if matches!(reading, Some(UnitReading::Crashed(_))) {
             Some(EpisodeMove::NextStep(StateReason::CrashedWhileSettling))
-        } else if self.quorum_reports_up(subject, class) {
+        } else if self.quorum_reports_up(subject, class) || self.quorum_reports_unproven(subject) {
             Some(EpisodeMove::Recover)
         } else if self.is_hung_after_broken_repair(subject, class) {
             Some(EpisodeMove::DeferJudgement)

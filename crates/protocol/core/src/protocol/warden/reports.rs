@@ -2,8 +2,9 @@
 
 use super::{Subject, VOTABLE_CLASSES, Warden};
 use crate::protocol::codec::StatementCodec;
+use crate::protocol::episode::ReportedVerdict;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
-use crate::protocol::health::ReportedHealth;
+use crate::protocol::health::{self, HealthReport, ReportedHealth};
 use crate::protocol::kernel::vote_keeper::VoteTally;
 use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::{Mode, SubjectKind};
@@ -38,10 +39,22 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The subject's health according to the agents' verdicts, as far as a quorum agrees.
     pub(super) fn reported_health(&self, subject: &Subject) -> ReportedHealth {
+        health::agreed_health(&self.health_reports(subject), self.kernel.roster().q())
+    }
+
+    /// The fresh verdicts on the unit's current invocation, and those of agents that cannot see the unit.
+    pub(super) fn health_reports<'a>(&self, subject: &'a Subject) -> Vec<HealthReport<'a>> {
         let has_process = subject.unit.is_some_and(|unit| unit.main_pid.is_some());
-        ReportedHealth::agreed_by_quorum(|test| {
-            self.quorum_reports_meaning(subject, |meaning| test(ReportedHealth::from_meaning(meaning, has_process)))
-        })
+        let counts = |latest: &&ReportedVerdict| {
+            let verdict = &latest.attestation;
+            let is_current = verdict.incarnation == subject.episode.incarnation
+                || subject.policy.verdict_meaning(verdict) == VerdictMeaning::Unseen;
+            is_current && latest.heard_at.age_at(self.now()).is_some_and(|age| age <= self.kernel.verdict_ttl())
+        };
+        let counted = subject.verdicts.values().filter(counts);
+        counted
+            .map(|latest| HealthReport::new(&latest.vendor, &subject.policy, &latest.attestation, has_process))
+            .collect()
     }
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
@@ -73,6 +86,17 @@ impl<C: StatementCodec> Warden<C> {
             }
         };
         self.kernel.quorum_reports(subject, is_up)
+    }
+
+    /// Whether a service runs without passing its probe, for a reason that calls for no restart. It may still be
+    /// starting, be drained, or listen on another port.
+    pub(super) fn quorum_reports_unproven(&self, subject: &Subject) -> bool {
+        let is_unproven = |verdict: &Attestation| {
+            let meaning = subject.policy.verdict_meaning(verdict);
+            subject.policy.runs_without_passing_probe(verdict)
+                || matches!(meaning, VerdictMeaning::AnswersWithError | VerdictMeaning::DeadOrBusy)
+        };
+        self.kernel.quorum_reports(subject, is_unproven)
     }
 
     /// Whether a quorum reports that the subject works: it is UP and, if it is a persona, its last tick succeeded.

@@ -20,8 +20,11 @@ mod settling;
 mod votes;
 
 use super::facts::{NextAction, RepairObstacle, Restraint, RetryOutlook, SubjectFacts};
+use super::gate::FleetCause;
 use super::*;
-use crate::alerter::{self, Alerter, ClockReading, Notice, Topic};
+use crate::alerter::{self, Alerter, Notice, Topic};
+use crate::causes::{Cause, PageSeverity};
+use crate::outages::{ClockReading, OutageLog};
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, SchedulerState};
 use crate::protocol::evidence::{

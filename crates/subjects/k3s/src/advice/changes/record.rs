@@ -103,7 +103,7 @@ impl StabilityRecord {
     /// Notes whether this boot followed an unclean shutdown. The warden may publish its record of boots only after this
     /// agent has started, so each call tries to read it until one succeeds.
     fn check_for_unclean_boot(&mut self) {
-        let Some(record) = self.unread_boot_record.as_ref().and_then(outages::OutageRecord::read_published) else {
+        let Some(record) = self.unread_boot_record.as_ref().and_then(outages::read_published) else {
             return;
         };
         self.unread_boot_record = None;

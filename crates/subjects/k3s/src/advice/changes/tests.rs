@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{BootId, Timestamp};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages;
+use zeta_bft_outages::Boot;
 
 const CONFIG: &str = "etc/rancher/k3s/config.yaml";
 const PASSWORD: &str = "etc/rancher/node/password";
@@ -81,7 +80,7 @@ impl Node {
     /// Publishes the record of boots, as the warden does when it starts.
     fn start_warden(&self, is_unclean: bool) {
         let id = BootId([self.boot; 16]).to_string();
-        let mut record = outages::OutageRecord::default();
+        let mut record = zeta_bft_outages::OutageRecord::default();
         record.boots.push(Boot { id: id.clone(), is_unclean, ..Boot::default() });
         record.boot_id = Some(id);
         self.write(BOOTS, &serde_json::to_string(&record).unwrap());

@@ -5,6 +5,7 @@ use crate::decision::classify::tests::bench::well;
 use crate::log::ErrorTally;
 use crate::probes::sample::Probe;
 use std::ops::Range;
+use zeta_bft_core::protocol::types::Timestamp;
 
 const REFUSED: &str = r#"time="2027-01-02T18:41:33Z" level=error msg="Remotedialer proxy error; reconnecting..." error="dial tcp 10.66.0.21:6443: connect: connection refused" url="wss://10.66.0.21:6443/v1-k3s/connect""#;
 const CONNECTED: &str =

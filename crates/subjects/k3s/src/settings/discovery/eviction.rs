@@ -15,7 +15,6 @@ use super::{DiscoveryError, FileSystemRoot, drop_ins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use usage::{EvictionResource, ResourceUsage};
 
@@ -214,21 +213,16 @@ pub(crate) fn measure_host(root: &Path, thresholds: &[EvictionThreshold]) -> Vec
 impl EvictionThreshold {
     /// Measures the free bytes or inodes of the file system that holds this threshold's directory.
     fn measure(&self) -> io::Result<ResourceUsage> {
-        let directory = std::fs::canonicalize(&self.directory)?;
-        let device = std::fs::metadata(&directory)?.dev();
-        let fs = rustix::fs::statvfs(&directory)?;
-        let is_on_device = |path: &&Path| std::fs::metadata(path).is_ok_and(|found| found.dev() == device);
-        let mount_point = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
+        let mount_point = zeta_bft_host::disks::mount_point(&self.directory)?;
+        let space = zeta_bft_host::disks::DiskSpace::measure(&self.directory)?;
 
         // Like the kubelet, do not count blocks that are reserved for root as free.
-        let (free, capacity) = match self.resource {
-            EvictionResource::Inodes => (fs.f_ffree, fs.f_files),
-            _ => (fs.f_bavail.saturating_mul(fs.f_frsize), fs.f_blocks.saturating_mul(fs.f_frsize)),
-        };
+        let amount = if self.resource == EvictionResource::Inodes { space.inodes } else { space.bytes };
+        let capacity = amount.size();
         Ok(ResourceUsage {
             place: mount_point.to_string_lossy().into_owned(),
             resource: self.resource,
-            free,
+            free: amount.free,
             capacity,
             threshold: self.amount.for_capacity(capacity),
             setting: self.setting.clone(),

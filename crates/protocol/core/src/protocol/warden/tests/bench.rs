@@ -35,6 +35,7 @@ pub(super) struct Bench {
     pub(super) journal_bytes: usize,
     pub(super) acts: Vec<(SubjectName, Attempt, Incarnation)>,
     alerter: Alerter,
+    pub(super) outages: OutageLog,
     pub(super) pages: Vec<&'static str>,
     /// The facts about the subject of the newest of `pages`, from which its text would be written.
     paged: Option<SubjectFacts>,
@@ -160,6 +161,7 @@ impl Bench {
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
 
         let settings = alerter::AlerterSettings { timing: policy.timing, fleet_wait: FLEET_WAIT, ..Default::default() };
+        let outages = OutageLog::resume(Default::default(), policy.timing, now);
         let alerter = Alerter::new(settings, ClockReading { boot: now, unix_ms: 1_700_000_000_000 });
 
         let mut bench = Self {
@@ -176,6 +178,7 @@ impl Bench {
             journal_bytes: 0,
             acts: Vec::new(),
             alerter,
+            outages,
             pages: Vec::new(),
             paged: None,
             forecasts: BTreeMap::new(),
@@ -223,13 +226,17 @@ impl Bench {
     fn step_alerter(&mut self) {
         let facts = self.warden.facts_with_forecasts(&self.forecasts);
         let now = ClockReading { boot: self.now, unix_ms: self.wall_ms };
-        for notice in self.alerter.step(now, alerter::AlerterFacts { warden: &facts, node: &Default::default() }) {
+        self.outages.observe(now, &facts);
+        let downtimes = &self.outages.downtimes();
+        for notice in
+            self.alerter.step(now, alerter::AlerterFacts { warden: &facts, downtimes, node: &Default::default() })
+        {
             match notice {
                 Notice::Page(alerter::DuePage { topic, .. }) => {
                     let about = topic.subject.as_ref().and_then(|name| facts.subject(name));
-                    match (topic.known_cause().unwrap(), about) {
-                        (PageCause::NoVote, Some(agent)) => self.voteless.push(agent.name.clone()),
-                        (PageCause::NoQuorum, None) => {}
+                    match (topic.cause, about) {
+                        (Cause::NoVote, Some(agent)) => self.voteless.push(agent.name.clone()),
+                        (Cause::NoQuorum, None) => {}
                         (cause, _) => {
                             self.pages.push(cause.as_str());
                             self.paged = about.cloned();
@@ -244,7 +251,7 @@ impl Bench {
     }
 
     pub(super) fn is_open(&self, cause: &str, about: Option<&str>) -> bool {
-        self.open_alerts.iter().any(|open| open.cause == cause && open.subject.as_deref() == about)
+        self.open_alerts.iter().any(|open| open.cause.as_str() == cause && open.subject.as_deref() == about)
     }
 
     /// The facts about the subject of the newest page, as they were then.
@@ -261,7 +268,7 @@ impl Bench {
     pub(super) fn replace_warden(&mut self, next: Self) {
         let alerts = self.open_alerts.iter().map(|topic| alerter::OpenAlert {
             topic: topic.clone(),
-            severity: alerter::PageSeverity::Critical,
+            severity: PageSeverity::Critical,
             paged_ms: next.wall_ms,
             since_ms: None,
             is_outage: true,
@@ -272,7 +279,8 @@ impl Bench {
         let settings = alerter::AlerterSettings { timing: next.policy.timing, ..Default::default() };
         let now = ClockReading { boot: next.now, unix_ms: next.wall_ms };
         let alerter = Alerter::resume(settings, now, alerts.collect(), self.alerter.memory());
-        *self = Self { alerter, open_alerts: self.open_alerts.clone(), ..next };
+        let outages = OutageLog::resume(self.outages.record().clone(), next.policy.timing, next.now);
+        *self = Self { alerter, outages, open_alerts: self.open_alerts.clone(), ..next };
     }
 
     pub(super) fn carry_out(&mut self, effects: Vec<WardenEffect>) {
@@ -320,7 +328,21 @@ impl Bench {
                         self.step(WardenInput::Acted { attempt, result: Ok(()), output: String::new() });
                     }
                 }
-                WardenEffect::Event(event) => self.events.push(event),
+                WardenEffect::Event(event) => {
+                    self.outages.on_event(self.now, &event);
+                    if let WardenEvent::Repaired { subject, action, outcome, .. } = &event {
+                        let episode = self.warden.subject(subject).episode.id.to_string();
+                        self.outages.add_repair(
+                            self.wall_ms,
+                            subject.as_str(),
+                            action.as_str(),
+                            *outcome,
+                            &episode,
+                            Some(0),
+                        );
+                    }
+                    self.events.push(event);
+                }
                 WardenEffect::ForwardStatement(statement) => self.shown.push(statement),
                 WardenEffect::ReadCpu { .. } | WardenEffect::PublishReceipt(_) => {}
             }

@@ -247,7 +247,7 @@ fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
         bench.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
     };
     resolves(in_fleet(), "fleet_process", None, no_fix, |bench| report(bench, FleetReport::default()));
-    for alert in PageCause::FLEET_ALERTS.iter().copied() {
+    for alert in FleetCause::ALL.iter().copied() {
         let raise = |bench: &mut Bench| {
             report(
                 bench,

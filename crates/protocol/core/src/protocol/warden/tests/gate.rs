@@ -9,8 +9,7 @@ use crate::protocol::warden::gate::{
 };
 
 fn stale() -> FleetReport {
-    let alert =
-        FleetAlert { cause: PageCause::FleetStale, text: "b is silent".into(), since_ms: None, absences: vec![] };
+    let alert = FleetAlert { cause: FleetCause::Stale, text: "b is silent".into(), since_ms: None, absences: vec![] };
     FleetReport { alerts: vec![alert], ..FleetReport::default() }
 }
 
@@ -214,8 +213,8 @@ fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
 
     assert!(report_for(1, stale()));
     assert!(report_for(30, FleetReport::default()));
-    assert!(report_for(30, FleetReport { cleared: vec![PageCause::FleetBreaker], ..FleetReport::default() }));
-    assert!(!report_for(11, FleetReport { cleared: vec![PageCause::FleetStale], ..FleetReport::default() }));
+    assert!(report_for(30, FleetReport { cleared: vec![FleetCause::Breaker], ..FleetReport::default() }));
+    assert!(!report_for(11, FleetReport { cleared: vec![FleetCause::Stale], ..FleetReport::default() }));
 }
 
 #[test]

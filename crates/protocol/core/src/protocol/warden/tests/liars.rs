@@ -526,5 +526,9 @@ fn an_agent_with_a_different_policy_cannot_vote_and_causes_a_page() {
         (bench.warden.view(bench.now).vendors_live, bench.facts("otto/agent").vote),
         (0, Some(facts::VoteStatus::Missing))
     );
-    assert_eq!(Vec::from_iter(&bench.open_alerts), [&Topic::for_node("no_quorum")], "one page stands for all three");
+    assert_eq!(
+        Vec::from_iter(&bench.open_alerts),
+        [&Topic::for_node(Cause::NoQuorum)],
+        "one page stands for all three"
+    );
 }

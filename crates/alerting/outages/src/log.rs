@@ -1,24 +1,26 @@
-//! Builds the record of outages from the core's facts. It has no clock, I/O or timer.
+//! Builds the record of outages from the core's facts.
 //!
-//! * An outage is recorded once the subject is `Down`, or causes a page while it is not shown to work. The core
-//!   provides its start time.
-//! * The outage ends when the subject first works, is held or is stopped. A job works only after a good run. A failure
-//!   before the core has confirmed the recovery continues the outage, and so does one that outlasts a warden restart.
+//! * An outage is recorded once a [bad spell](crate::spells) counts as one, and starts with that spell.
+//! * The outage ends when the subject first works, is held or is stopped. A job works only after a good run.
+//! * A failure continues the last outage if the core has not confirmed the recovery, if the subject has not worked since
+//!   it was held or a repair stopped it, or if the outage has outlasted a restart of the warden.
 //! * Time in which the warden did not run or could not see is neither up nor down.
 
-use super::retention;
-use crate::metrics::OutageCounts;
+mod repairs;
+
+use super::downtime::{Downtime, Downtimes};
+use super::record::{
+    OutageEnd, OutageEndReason, OutageRecord, RENEWAL_MS, RecordedCause, RecordedOutage, SubjectHistory, UptimeState,
+};
+use super::spells::{MIN_SPELL, Spell, SpellContext, SpellWatch};
+use super::{ClockReading, retention};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote};
 use zeta_bft_core::protocol::meaning::VerdictMeaning;
-use zeta_bft_core::protocol::statement::ActionOutcome;
+use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{SubjectFacts, SubjectHealth, WardenFacts};
-use zeta_bft_core::wire::v1::Finding;
-use zeta_bft_published::outages::{
-    OutageEnd, OutageEndReason, OutageRecord, RENEWAL_MS, RecordedCause, RecordedOutage, RecordedRepair, RepairResult,
-    SubjectHistory, UptimeState,
-};
+use zeta_bft_core::protocol::warden::facts::{NextAction, SubjectFacts, SubjectHealth, WardenFacts};
 
 /// The engine reports its facts every few seconds. A longer gap means that the warden was suspended, or that the clock
 /// was set.
@@ -31,73 +33,80 @@ const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
 
 /// Where the record must be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WriteDestination {
+pub enum WriteDestination {
     Publish,
     PublishAndStore,
 }
 
+/// One subject's downtime and judged repairs since the metrics were last updated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OutageCounts {
+    pub down_ms: u64,
+    pub helped: u64,
+    pub did_not_help: u64,
+}
+
 /// Keeps each subject's history of uptime, outages and repairs up to date, and decides when it must be written.
-pub(crate) struct OutageRecorder {
+#[derive(Clone, Debug)]
+pub struct OutageLog {
     record: OutageRecord,
-    notes: BTreeMap<String, SubjectRuntimeState>,
+    watches: BTreeMap<String, SubjectWatch>,
+    timing: Timing,
+    started: Timestamp,
     has_changed: bool,
     published_ms: u64,
     stored_ms: u64,
 }
 
 /// What only the running warden needs to know about a subject.
-#[derive(Default)]
-struct SubjectRuntimeState {
-    /// The earliest start of a new outage. The core may date one earlier: from before a hold, or from a time when it
-    /// could not see the subject.
-    earliest_start_ms: u64,
-    has_new_page: bool,
-    /// The episode of the subject's last repair, if that was a ladder step that ran.
-    last_step_episode: Option<String>,
-    /// Whether the result of the subject's last repair is in the metrics. The warden may judge it more than once.
-    is_result_counted: bool,
+#[derive(Clone, Debug, Default)]
+struct SubjectWatch {
+    spell: SpellWatch,
+    stored_spell: Option<Spell>,
+    /// The time before this is accounted for, and cannot become downtime.
+    settled_ms: u64,
+    /// Since when the subject's last step has waited for its probe to pass.
+    awaits_probe_since: Option<Timestamp>,
     /// The repair results that have not been added to the metrics yet.
     counts: OutageCounts,
     /// The subject's recorded downtime when the metrics were last updated.
     counted_down_ms: u64,
 }
 
-impl SubjectRuntimeState {
-    /// Sets the result of the subject's last repair, and returns whether that changed it. Only the first known result
-    /// is counted for the metrics.
-    fn set_repair_result(&mut self, repair: &mut RecordedRepair, result: RepairResult) -> bool {
-        if result != RepairResult::Unknown && !self.is_result_counted {
-            self.is_result_counted = true;
-            self.counts.count_result(result);
-        }
+impl OutageLog {
+    /// Continues the record of an earlier warden. After a reboot, call [`OutageRecord::restart_waits`] first.
+    pub fn resume(mut record: OutageRecord, timing: Timing, now: Timestamp) -> Self {
+        let repairs = record.subjects.values_mut().flat_map(|subject| &mut subject.repairs);
+        repairs.for_each(|repair| repair.is_pending = false);
 
-        let has_changed = repair.result != result;
-        repair.result = result;
-        has_changed
-    }
-}
-
-/// When the kernel started, in Unix milliseconds. The arguments are the wall clock and the uptime at the same moment.
-pub(super) fn boot_time_ms(unix_ms: u64, since_boot: Timestamp) -> u64 {
-    unix_ms.saturating_sub(since_boot.saturating_since(Timestamp::ZERO).as_millis() as u64)
-}
-
-impl OutageRecorder {
-    /// Continues the record of an earlier warden.
-    pub(super) fn resume(record: OutageRecord) -> Self {
-        let mut recorder = Self { record, notes: BTreeMap::new(), has_changed: true, published_ms: 0, stored_ms: 0 };
-        recorder.mark_all_unseen();
+        let watches = BTreeMap::new();
+        let mut log = Self { record, watches, timing, started: now, has_changed: true, published_ms: 0, stored_ms: 0 };
+        log.mark_all_unseen();
         // Discard the earlier warden's downtime, because the metrics start at 0.
-        recorder.take_counts(|_, _| {});
-        recorder
+        log.take_counts(|_, _| {});
+        log
     }
 
-    pub(super) const fn record(&self) -> &OutageRecord {
+    pub const fn record(&self) -> &OutageRecord {
         &self.record
     }
 
+    /// What the alerter and the problem list read, as of the last facts.
+    pub fn downtimes(&self) -> Downtimes {
+        let downtime = |(name, history): (&String, &SubjectHistory)| {
+            let is_overdue = self.watches.get(name).is_some_and(|watch| watch.spell.is_overdue);
+            Some((name.clone(), Downtime::from_history(history, is_overdue, self.record.alive_ms)?))
+        };
+        self.record.subjects.iter().filter_map(downtime).collect()
+    }
+
+    fn change_subject(&mut self, name: &str) -> (&mut SubjectHistory, &mut SubjectWatch) {
+        self.has_changed = true;
+        (self.record.subjects.entry(name.to_owned()).or_default(), self.watches.entry(name.to_owned()).or_default())
+    }
+
     /// Ends every subject's present state at the time when it was last seen.
-    pub(super) fn mark_all_unseen(&mut self) {
+    pub fn mark_all_unseen(&mut self) {
         for subject in self.record.subjects.values_mut().filter(|subject| subject.state != UptimeState::Unseen) {
             enter_state(subject, UptimeState::Unseen, self.record.alive_ms);
         }
@@ -106,30 +115,43 @@ impl OutageRecorder {
 
     /// Updates every subject's history from the core's facts. Ends the outages of subjects that are no longer
     /// configured.
-    pub(crate) fn observe(&mut self, now_ms: u64, facts: &WardenFacts) {
+    pub fn observe(&mut self, now: ClockReading, facts: &WardenFacts) {
+        let now_ms = now.unix_ms;
         let has_time_jumped = now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_REPORT_GAP_MS;
         if has_time_jumped {
             self.mark_all_unseen();
-            self.correct_boot_time(boot_time_ms(now_ms, facts.at));
+            self.correct_boot_time(now.booted_ms());
         }
 
-        for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| subject.is_in_outage) {
+        let is_unsettled = |subject: &SubjectHistory| subject.is_in_outage || !subject.spells.is_empty();
+        for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| is_unsettled(subject)) {
             if facts.subject(name).is_none() {
                 end_outage(subject, OutageEnd { at_ms: self.record.alive_ms, by: OutageEndReason::Removal });
                 subject.is_in_outage = false;
+                subject.spells = Default::default();
             }
         }
         self.record.alive_ms = now_ms;
 
+        let is_blind = facts.blindness.is_some();
+        let context = SpellContext { now: now.boot, warden_started: self.started, timing: &self.timing, is_blind };
         for facts in &facts.subjects {
             let subject = self.record.subjects.entry(facts.name.to_string()).or_default();
-            let notes = self.notes.entry(facts.name.to_string()).or_default();
-            let summary =
-                |subject: &SubjectHistory| (subject.state, subject.is_in_outage, subject.outages.last().cloned());
+            let watch = self.watches.entry(facts.name.to_string()).or_default();
+            let summary = |subject: &SubjectHistory| {
+                let result = subject.repairs.last().map(|repair| repair.result);
+                (subject.state, subject.is_in_outage, subject.outages.last().cloned(), result)
+            };
 
             let before = summary(subject);
-            update_history(subject, notes, facts, now_ms);
+            subject.spells.update(context, facts, &mut watch.spell);
+            update_history(subject, watch, facts, now_ms);
+            repairs::judge_by_probe(subject, watch, facts);
             self.has_changed |= summary(subject) != before;
+
+            // Each run of a job begins with a short spell, which is not worth a write.
+            let spell = subject.spells.present.filter(|spell| now.boot.saturating_since(spell.began) >= MIN_SPELL);
+            self.has_changed |= std::mem::replace(&mut watch.stored_spell, spell) != spell;
         }
     }
 
@@ -144,7 +166,7 @@ impl OutageRecorder {
     }
 
     /// Notes that one page covers all of the subject's outages from `since_ms` on.
-    pub(super) fn mark_page_shared(&mut self, subject_name: &str, since_ms: u64) {
+    pub fn mark_page_shared(&mut self, subject_name: &str, since_ms: u64) {
         let Some(subject) = self.record.subjects.get_mut(subject_name) else { return };
         let covered = subject.outages.iter_mut().filter(|outage| outage.end.is_none_or(|end| end.at_ms > since_ms));
 
@@ -156,95 +178,30 @@ impl OutageRecorder {
     }
 
     /// Passes on each subject's downtime and judged repairs since the last call.
-    pub(super) fn take_counts(&mut self, mut on_counts: impl FnMut(&str, OutageCounts)) {
+    pub fn take_counts(&mut self, mut on_counts: impl FnMut(&str, OutageCounts)) {
         for (name, subject) in &self.record.subjects {
             let present_ms = subject.present_span(self.record.alive_ms).map_or(0, |span| span.down_ms);
             let total_ms = subject.outages.iter().map(|outage| outage.down_ms).fold(present_ms, u64::saturating_add);
 
             // The total falls when an old outage is forgotten.
-            let notes = self.notes.entry(name.clone()).or_default();
-            let down_ms = total_ms.saturating_sub(notes.counted_down_ms);
-            notes.counted_down_ms = total_ms;
-            on_counts(name, OutageCounts { down_ms, ..std::mem::take(&mut notes.counts) });
+            let watch = self.watches.entry(name.clone()).or_default();
+            let down_ms = total_ms.saturating_sub(watch.counted_down_ms);
+            watch.counted_down_ms = total_ms;
+            on_counts(name, OutageCounts { down_ms, ..std::mem::take(&mut watch.counts) });
         }
     }
 
-    /// Notes a page about the subject's health. It takes effect with the next facts.
-    pub(crate) fn add_page(&mut self, subject_name: &str) {
-        self.notes.entry(subject_name.to_owned()).or_default().has_new_page = true;
-    }
-
-    /// Adds a repair that has ended, unless it was aborted or abandoned. If it follows another step of the same
-    /// episode, that step did not help. `episode` is `None` for a runbook.
-    pub(crate) fn add_repair(
-        &mut self,
-        now_ms: u64,
-        subject_name: &str,
-        action: &str,
-        outcome: ActionOutcome,
-        episode: Option<&str>,
-    ) {
-        let result = match outcome {
-            ActionOutcome::Ok | ActionOutcome::Inferred | ActionOutcome::Unconfirmed => RepairResult::Unknown,
-            ActionOutcome::Failed => RepairResult::Failed,
-            ActionOutcome::WouldAct => RepairResult::NotRun,
-            ActionOutcome::Aborted | ActionOutcome::Abandoned => return,
-        };
-        let subject = self.record.subjects.entry(subject_name.to_owned()).or_default();
-        let notes = self.notes.entry(subject_name.to_owned()).or_default();
-
-        let is_next_step = episode.is_some() && notes.last_step_episode.as_deref() == episode;
-        if is_next_step && let Some(last) = subject.repairs.last_mut() {
-            notes.set_repair_result(last, RepairResult::DidNotHelp);
-        }
-        notes.is_result_counted = false;
-        notes.last_step_episode = if result == RepairResult::Unknown { episode.map(str::to_owned) } else { None };
-
-        // A command may return after the subject works again, and still belongs to its outage.
-        let mut at_ms = now_ms;
-        if subject.is_in_outage
-            && let Some(outage) = subject.outages.last_mut()
-        {
-            outage.repair_count = outage.repair_count.saturating_add(1);
-            at_ms = outage.end.map_or(now_ms, |end| end.at_ms);
-        }
-        subject.repairs.push(RecordedRepair { at_ms, action: action.to_owned(), result });
-        self.has_changed = true;
-    }
-
-    /// Records whether each subject's last step helped. `finding` gives the warden's judgement of an episode, which
-    /// `zeta-bft history` also shows.
-    pub(super) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
-        for (name, subject) in &mut self.record.subjects {
-            let Some(notes) = self.notes.get_mut(name) else { continue };
-            let Some(episode) = notes.last_step_episode.as_deref() else { continue };
-            let Some(last) = subject.repairs.last_mut() else { continue };
-
-            let result = match finding(episode) {
-                Some(Finding::Helped) => RepairResult::Helped,
-                Some(Finding::DidNotHelp) => RepairResult::DidNotHelp,
-                Some(Finding::Pending | Finding::Unspecified) | None => RepairResult::Unknown,
-            };
-            self.has_changed |= notes.set_repair_result(last, result);
-        }
-    }
-
-    /// Sets the result of the last run of the runbook that `action` names, unless it has one.
-    pub(super) fn judge_runbook(&mut self, subject_name: &str, action: &str, result: RepairResult) {
+    /// Notes that a page was sent about the subject's present outage.
+    pub fn add_page(&mut self, subject_name: &str) {
         let Some(subject) = self.record.subjects.get_mut(subject_name) else { return };
-        let last = subject.repairs.iter_mut().rfind(|repair| repair.action == action);
-        if let Some(last) = last
-            && last.result == RepairResult::Unknown
-        {
-            last.result = result;
-            self.notes.entry(subject_name.to_owned()).or_default().counts.count_result(result);
-            self.has_changed = true;
+        if let Some(outage) = subject.outages.last_mut().filter(|_| subject.is_in_outage) {
+            self.has_changed |= !std::mem::replace(&mut outage.paged, true);
         }
     }
 
     /// Returns the write that is due, if any, and counts it as done. A record that is to be stored is first trimmed to
     /// its size limit.
-    pub(super) fn take_due_write(&mut self) -> Option<WriteDestination> {
+    pub fn take_due_write(&mut self) -> Option<WriteDestination> {
         let now_ms = self.record.alive_ms;
         let is_down = self.record.subjects.values().any(|subject| subject.state == UptimeState::Down);
         let interval_ms = if is_down { SAVE_WHEN_DOWN_MS } else { SAVE_WHEN_QUIET_MS };
@@ -265,12 +222,11 @@ impl OutageRecorder {
 
 /// Brings one subject's history up to `now_ms`: derives its uptime state from the core's facts, and then opens,
 /// continues or ends its outage.
-fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectRuntimeState, facts: &SubjectFacts, now_ms: u64) {
-    let has_paged = std::mem::take(&mut notes.has_new_page);
-    let is_failing =
-        (facts.health == SubjectHealth::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
+fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts: &SubjectFacts, now_ms: u64) {
+    let is_failing = watch.spell.is_outage;
+    let spell = subject.spells.present.unwrap_or(Spell { start_ms: now_ms, ..Spell::default() });
     let open_outage = subject.outages.last().filter(|outage| outage.end.is_none());
-    let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
+    let since_ms = spell.start_ms;
     let may_be_new_run = facts.runs.is_triggered()
         && subject.state == UptimeState::Up
         && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
@@ -295,30 +251,28 @@ fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectRuntimeState,
         | SubjectHealth::Down => UptimeState::Down,
     };
 
-    // If the time up to now is settled, no outage may be backdated into it.
+    // If the time up to now is settled, it cannot become downtime.
     let is_settled = match subject.state {
         UptimeState::Off | UptimeState::Unseen => true,
         UptimeState::Down | UptimeState::Unproven => state == UptimeState::Up,
         // The core's outage goes on through a short good spell, which stays uptime.
-        UptimeState::Up => state != UptimeState::Up && since_ms < notes.earliest_start_ms,
+        UptimeState::Up => state != UptimeState::Up && since_ms < watch.settled_ms,
     };
     if is_settled {
-        notes.earliest_start_ms = now_ms;
+        watch.settled_ms = now_ms;
     }
     if state != subject.state {
         enter_state(subject, state, now_ms);
     }
 
     if is_failing || state == UptimeState::Down {
-        continue_outage(subject, since_ms.max(notes.earliest_start_ms).min(now_ms));
+        continue_outage(subject, spell, now_ms);
+        take_back_uptime(subject, since_ms.max(watch.settled_ms).min(now_ms));
     }
     if subject.is_in_outage
         && let Some(outage) = subject.outages.last_mut()
     {
-        outage.paged |= has_paged;
-        if outage.cause.is_none() {
-            outage.cause = outage_cause(facts);
-        }
+        update_cause(outage, facts, now_ms);
     }
 
     let end_reason = if state == UptimeState::Up {
@@ -331,8 +285,30 @@ fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectRuntimeState,
         return;
     };
     end_outage(subject, OutageEnd { at_ms: now_ms, by: end_reason });
-    // Until the core has confirmed the recovery, a new failure continues this outage.
-    subject.is_in_outage &= matches!(facts.health, SubjectHealth::Runs | SubjectHealth::Recovering) && !facts.is_held;
+    subject.is_in_outage &= match end_reason {
+        OutageEndReason::Recovery => facts.outage.is_some(),
+        _ if matches!(facts.health, SubjectHealth::Stopped { .. }) => facts.next_action != NextAction::Nothing,
+        _ => true,
+    };
+}
+
+/// Gives the outage its cause once one is known, and notes if the subject has passed into another state since its start.
+fn update_cause(outage: &mut RecordedOutage, facts: &SubjectFacts, now_ms: u64) {
+    if outage.cause.is_none() {
+        outage.cause = outage_cause(facts);
+        // Other faults are confirmed some time after they have begun, but a crash is seen at once.
+        let has_lasted = Duration::from_millis(now_ms.saturating_sub(outage.start_ms)) >= MIN_SPELL;
+        let is_crash = outage.cause.as_ref().is_some_and(|cause| cause.class == FaultClass::Crash.as_str());
+        outage.has_changed_state = is_crash && has_lasted && facts.outage.is_some_and(|seen| !seen.is_inherited);
+    }
+
+    let Some(fault) = facts.fault else { return };
+    let first = outage.fault.get_or_insert(fault);
+    if first.differs_from(fault) {
+        outage.has_changed_state |= first.class != fault.class;
+    } else {
+        *first = first.updated_with(fault);
+    }
 }
 
 fn is_crash_or_hang(outage: &RecordedOutage) -> bool {
@@ -352,19 +328,25 @@ fn enter_state(subject: &mut SubjectHistory, state: UptimeState, now_ms: u64) {
     subject.since_ms = now_ms;
 }
 
-/// Opens an outage or keeps the last one open, and counts the time from `start_ms` on as part of it.
-fn continue_outage(subject: &mut SubjectHistory, start_ms: u64) {
-    if !subject.is_in_outage {
-        subject.is_in_outage = true;
-        subject.outages.push(RecordedOutage { start_ms, ..RecordedOutage::default() });
+/// Opens an outage for `spell`, or keeps the last one open. An outage never starts before the previous one has ended.
+fn continue_outage(subject: &mut SubjectHistory, spell: Spell, now_ms: u64) {
+    if !std::mem::replace(&mut subject.is_in_outage, true) {
+        subject.outages.push(RecordedOutage { start_ms: now_ms, is_only_noticed: true, ..RecordedOutage::default() });
     }
-    if let Some(outage) = subject.outages.last_mut() {
-        outage.end = None;
-        outage.start_ms = outage.start_ms.min(start_ms);
-    }
+    let Some((outage, earlier)) = subject.outages.split_last_mut() else { return };
+    outage.end = None;
 
-    // Take back the uptime since `start_ms`. Ticks, or k3s's checks, begin to fail while the subject still counts as
-    // up.
+    let previous_end_ms = earlier.last().and_then(|previous| previous.end).map_or(0, |end| end.at_ms);
+    let start_ms = spell.start_ms.max(previous_end_ms).min(now_ms);
+    if start_ms <= outage.start_ms {
+        outage.start_ms = start_ms;
+        outage.is_only_noticed = spell.is_only_noticed;
+    }
+}
+
+/// Counts the time from `start_ms` on as downtime. Ticks, or k3s's checks, begin to fail while the subject still counts
+/// as up.
+fn take_back_uptime(subject: &mut SubjectHistory, start_ms: u64) {
     subject.since_ms = subject.since_ms.min(start_ms);
     if let Some(last) = subject.spans.last_mut()
         && (last.start_ms..last.end_ms).contains(&start_ms)
@@ -403,6 +385,3 @@ fn outage_cause(facts: &SubjectFacts) -> Option<RecordedCause> {
     }
     None
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,19 +3,19 @@
 //! Each subject has limits of its own, so one that flaps costs the others nothing. Beyond them, its older entries are
 //! merged instead of dropped, so that its total downtime stays exact.
 
+use super::record::{OutageRecord, RecordedOutage, SubjectHistory, UptimeSpan, UptimeState};
 use std::cmp::Reverse;
-use zeta_bft_published::outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeSpan, UptimeState};
 
 const RETENTION_MS: u64 = 90 * 24 * 3_600_000;
 /// A node has at most 64 subjects. The rest is for removed ones.
-pub(super) const MAX_SUBJECTS: usize = 100;
-pub(super) const MAX_SPANS: usize = 300;
-pub(super) const MAX_OUTAGES: usize = 100;
-pub(super) const MAX_REPAIRS: usize = 100;
-pub(super) const MAX_BOOTS: usize = 100;
+pub const MAX_SUBJECTS: usize = 100;
+pub const MAX_SPANS: usize = 300;
+pub const MAX_OUTAGES: usize = 100;
+pub const MAX_REPAIRS: usize = 256;
+pub const MAX_BOOTS: usize = 100;
 
 /// Drops the entries that are older than 90 days, and merges or drops those that exceed a limit.
-pub(super) fn trim_record(record: &mut OutageRecord) {
+pub fn trim_record(record: &mut OutageRecord) {
     let oldest_ms = record.alive_ms.saturating_sub(RETENTION_MS);
     // Always keep the present boot, because its time may be wrong until the clock is set.
     record.boots.retain(|boot| boot.at_ms >= oldest_ms || Some(&boot.id) == record.boot_id.as_ref());

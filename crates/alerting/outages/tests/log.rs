@@ -1,25 +1,30 @@
-use super::*;
-use crate::outages::retention::{MAX_BOOTS, MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
+//! Tests the log on constructed facts.
+
 use SubjectHealth::{Down, Recovering, Runs, Unproven, Unseen, Works};
 use zeta_bft_core::fixture;
 use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitContext, UnitState};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
+use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::types::{Incarnation, PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::facts::{self, Fault};
+use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::warden::facts::{self, Fault, SubjectFacts, SubjectHealth, WardenFacts};
 use zeta_bft_core::protocol::warden::{Warden, WardenConfig, WardenInput};
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{MAX_BYTES, UptimeSpan};
+use zeta_bft_outages::retention::{MAX_BOOTS, MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
+use zeta_bft_outages::*;
 
 const START_MS: u64 = 1_800_000_000_000;
 const DAY: u64 = 86_400;
 const STOPPED: SubjectHealth = SubjectHealth::Stopped { is_own_stop: true };
 
-/// A recorder with two subjects: `shop`, whose facts a test sets, and `other`. Times are seconds since the start.
+/// A log with two subjects: `shop`, whose facts a test sets, and `other`. Times are seconds since the start.
 struct Scene {
-    recorder: OutageRecorder,
+    log: OutageLog,
     facts: WardenFacts,
     now: u64,
     writes: Vec<WriteDestination>,
@@ -27,6 +32,14 @@ struct Scene {
 
 const fn ms(seconds: u64) -> u64 {
     START_MS + seconds * 1000
+}
+
+fn at(seconds: u64) -> ClockReading {
+    ClockReading { boot: Timestamp::from_nanos(seconds * 1_000_000_000), unix_ms: ms(seconds) }
+}
+
+fn resume(record: OutageRecord) -> OutageLog {
+    OutageLog::resume(record, Timing::default(), Timestamp::ZERO)
 }
 
 const fn seconds(ms: u64) -> u64 {
@@ -62,8 +75,7 @@ impl Scene {
         let named = |name| SubjectFacts { name: SubjectName::new(name).unwrap(), ..working.clone() };
         facts.subjects = vec![named("shop"), named("other")];
 
-        let mut scene =
-            Self { recorder: OutageRecorder::resume(OutageRecord::default()), facts, now: 0, writes: Vec::new() };
+        let mut scene = Self { log: resume(OutageRecord::default()), facts, now: 0, writes: Vec::new() };
         scene.pass(10);
         scene
     }
@@ -71,8 +83,8 @@ impl Scene {
     fn pass(&mut self, length: u64) {
         let end = self.now + length;
         while self.now < end {
-            self.recorder.observe(ms(self.now), &self.facts);
-            self.writes.extend(self.recorder.take_due_write());
+            self.log.observe(at(self.now), &self.facts);
+            self.writes.extend(self.log.take_due_write());
             self.now = end.min(self.now + 10);
         }
     }
@@ -91,7 +103,7 @@ impl Scene {
         let has_outage = matches!(health, Down | Recovering | Unproven | Unseen) && !shop.is_held;
         shop.health = health;
         shop.outage = has_outage.then_some(facts::Outage {
-            since: Timestamp::ZERO,
+            since: shop.outage.map_or(at(self.now).boot, |outage| outage.since),
             since_ms,
             is_inherited: false,
             is_only_noticed: false,
@@ -100,15 +112,15 @@ impl Scene {
 
     /// Stops the warden, and starts another from the stored bytes after `pause`.
     fn restart(&mut self, pause: u64) {
-        self.recorder.observe(ms(self.now), &self.facts);
-        let bytes = serde_json::to_vec(self.recorder.record()).unwrap();
-        self.recorder = OutageRecorder::resume(serde_json::from_slice(&bytes).unwrap());
+        self.log.observe(at(self.now), &self.facts);
+        let bytes = serde_json::to_vec(self.log.record()).unwrap();
+        self.log = resume(serde_json::from_slice(&bytes).unwrap());
         self.now += pause;
         self.facts.subjects[0].outage = None;
     }
 
     fn shop(&self) -> &SubjectHistory {
-        &self.recorder.record().subjects["shop"]
+        &self.log.record().subjects["shop"]
     }
 
     /// Each outage's start, end and downtime.
@@ -122,9 +134,25 @@ impl Scene {
         periods.iter().map(|it| (it.state, seconds(it.start_ms), seconds(it.end_ms))).collect()
     }
 
+    fn changes_state(&mut self, from: StateName, to: StateName, reason: StateReason) {
+        let subject = SubjectName::new("shop").unwrap();
+        let event = WardenEvent::StateChanged { subject, from, to, episode: Default::default(), reason };
+        self.log.on_event(at(self.now).boot, &event);
+    }
+
+    fn fails_with(&mut self, fault: &str, length: u64) {
+        self.facts.subjects[0].fault = Fault::parse(fault);
+        self.play(&[(Down, length)]);
+    }
+
+    fn works(&mut self, length: u64) {
+        self.facts.subjects[0].fault = None;
+        self.play(&[(Works, length)]);
+    }
+
     fn take_counts(&mut self) -> OutageCounts {
         let mut of_shop = None;
-        self.recorder.take_counts(|name, counts| of_shop = of_shop.or((name == "shop").then_some(counts)));
+        self.log.take_counts(|name, counts| of_shop = of_shop.or((name == "shop").then_some(counts)));
         of_shop.unwrap()
     }
 
@@ -210,16 +238,89 @@ fn a_jobs_outage_ends_with_a_good_run_and_not_when_the_next_run_begins() {
 }
 
 #[test]
-fn a_subject_that_pages_without_being_down_has_an_outage_unless_it_works() {
+fn a_subject_that_is_not_shown_to_work_has_an_outage_once_that_is_overdue() {
     let mut scene = Scene::new();
-    scene.recorder.add_page("shop");
+    scene.log.add_page("shop");
     scene.play(&[(Works, 10), (Unproven, 300)]);
     assert_eq!(scene.outages(), []);
 
-    scene.recorder.add_page("shop");
-    scene.play(&[(Unproven, 30), (Works, 1)]);
+    scene.play(&[(Unproven, 30)]);
+    scene.log.add_page("shop");
+    scene.play(&[(Works, 1)]);
     assert_eq!(scene.outages(), [(20, Some(350), 330)]);
     assert!(scene.shop().outages[0].paged);
+}
+
+#[test]
+fn only_outages_with_one_cause_are_grouped() {
+    let mut scene = Scene::new();
+    for (fault, expected_start) in
+        [("CRASH exited code 1", 10), ("CRASH exited code 1", 10), ("BROKEN tick_failed", 290)]
+    {
+        scene.fails_with(fault, 20);
+        assert_eq!(scene.shop().span().map(|span| seconds(span.start_ms())), Some(expected_start), "{fault}");
+        scene.works(120);
+    }
+
+    scene.log.mark_page_shared("shop", 0);
+    assert_eq!(
+        Vec::from_iter(scene.shop().incidents_since(0, ms(scene.now)).iter().map(RecordedOutage::count)),
+        [2, 1]
+    );
+}
+
+#[test]
+fn a_crash_late_in_an_outage_is_a_new_state() {
+    let has_changed = |earlier: &dyn Fn(&mut Scene)| {
+        let mut scene = Scene::new();
+        earlier(&mut scene);
+        scene.fails_with("CRASH exited code 1", 16);
+        scene.shop().span().unwrap().has_changed_state
+    };
+    assert!(has_changed(&|scene| scene.fails_with("BROKEN wants_human", 420)));
+    assert!(has_changed(&|scene| scene.play(&[(Unproven, 200)])));
+    assert!(!has_changed(&|scene| scene.fails_with("CRASH exited code 2", 420)));
+}
+
+#[test]
+fn earlier_outages_shorten_the_wait_only_for_their_own_cause_unless_there_are_many() {
+    let wait_after = |earlier: &[&str]| {
+        let mut scene = Scene::new();
+        for fault in earlier {
+            scene.fails_with(fault, 200);
+            scene.works(20);
+        }
+        (0..).find(|_| {
+            scene.fails_with("BROKEN cannot_see", 1);
+            scene.log.downtimes()["shop"].is_overdue
+        })
+    };
+    assert_eq!(wait_after(&[]), Some(300));
+    assert_eq!(wait_after(&["BROKEN cannot_see"; 2]), Some(90));
+    assert_eq!(wait_after(&["CRASH exited"; 2]), Some(300));
+    assert_eq!(wait_after(&["CRASH exited"; 6]), Some(20));
+}
+
+#[test]
+fn a_step_helped_only_if_the_probe_passes_before_the_next_fault() {
+    let result = |then: &dyn Fn(&mut Scene)| {
+        let mut scene = Scene::new();
+        scene.fails_with("CRASH exited code 1", 1);
+        scene.log.add_repair(ms(scene.now), "shop", "restart", ActionOutcome::Ok, "1.1", Some(7));
+        scene.changes_state(StateName::Settling, StateName::Healthy, StateReason::ProbeNotPassed);
+        scene.play(&[(Down, 3)]);
+        then(&mut scene);
+        scene.results()[0]
+    };
+    assert_eq!(result(&|scene| scene.works(1)), RepairResult::Helped);
+    assert_eq!(result(&|scene| scene.fails_with("BROKEN wants_human", 900)), RepairResult::Unknown);
+    assert_eq!(result(&|scene| scene.play(&[(STOPPED, 1), (Works, 1)])), RepairResult::Unknown);
+
+    let crashes_again = |scene: &mut Scene| {
+        scene.changes_state(StateName::Suspect, StateName::Certified, StateReason::Quorum);
+        scene.works(1);
+    };
+    assert_eq!(result(&crashes_again), RepairResult::DidNotHelp);
 }
 
 #[test]
@@ -234,20 +335,20 @@ fn a_start_that_the_core_moves_back_replaces_uptime() {
 }
 
 #[test]
-fn a_hold_or_a_stop_ends_the_outage_and_is_no_downtime() {
+fn a_hold_interrupts_the_outage_a_stop_ends_it_and_neither_is_downtime() {
     let mut scene = Scene::new();
     scene.play(&[(Down, 20)]);
     scene.facts.subjects[0].is_held = true;
     scene.play(&[(Down, 100)]);
+    assert_eq!(scene.shop().outages[0].end.unwrap().by, OutageEndReason::Hold);
 
     // After the release, the core dates the outage from before the hold.
     scene.facts.subjects[0].is_held = false;
     scene.set(Down, ms(10));
     scene.play(&[(Down, 5), (STOPPED, 50), (Unproven, 2), (Works, 3)]);
 
-    assert_eq!(scene.outages(), [(10, Some(30), 20), (130, Some(135), 5)]);
-    let endings: Vec<_> = scene.shop().outages.iter().map(|outage| outage.end.unwrap().by).collect();
-    assert_eq!(endings, [OutageEndReason::Hold, OutageEndReason::Stop]);
+    assert_eq!(scene.outages(), [(10, Some(135), 25)]);
+    assert_eq!(scene.shop().outages[0].end.unwrap().by, OutageEndReason::Stop);
     assert_eq!(scene.periods()[2], (UptimeState::Off, 30, 130));
 }
 
@@ -271,7 +372,8 @@ fn blindness_a_suspend_and_a_step_of_the_clock_are_not_recorded() {
     scene.now -= 1000;
     scene.pass(5);
 
-    assert_eq!(scene.outages(), [(110, Some(120), 10)]);
+    // The outage starts when the core says, as its page does.
+    assert_eq!(scene.outages(), [(10, Some(120), 10)]);
     assert_eq!(
         scene.periods()[2..],
         [(UptimeState::Up, 120, 130), (UptimeState::Up, 3731, 3741), (UptimeState::Up, 2742, 2747)]
@@ -291,7 +393,7 @@ fn the_outage_of_a_removed_subject_ends_and_is_forgotten_after_90_days() {
 
     scene.now += 2 * DAY;
     scene.pass(1);
-    assert_eq!(scene.recorder.record().subjects.keys().collect::<Vec<_>>(), ["other"]);
+    assert_eq!(scene.log.record().subjects.keys().collect::<Vec<_>>(), ["other"]);
 }
 
 #[test]
@@ -301,16 +403,16 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
     scene.play(&[(Down, 5)]);
     scene.facts.subjects[0].fault = Fault::parse("CRASH exited code 1");
     for outcome in [ActionOutcome::Failed, ActionOutcome::Aborted, ActionOutcome::Ok, ActionOutcome::Ok] {
-        scene.recorder.add_repair(ms(scene.now), "shop", "restart", outcome, Some("1.1"));
+        scene.log.add_repair(ms(scene.now), "shop", "restart", outcome, "1.1", Some(7));
         scene.play(&[(Down, 5)]);
     }
     assert_eq!(scene.results(), [RepairResult::Failed, RepairResult::DidNotHelp, RepairResult::Unknown]);
 
-    scene.recorder.judge_steps(|episode| (episode == "1.1").then_some(Finding::DidNotHelp));
+    scene.changes_state(StateName::Settling, StateName::Suspect, StateReason::NotHelped);
     scene.play(&[(Recovering, 5)]);
-    scene.recorder.add_repair(ms(scene.now), "shop", "runbook unlock", ActionOutcome::Ok, None);
-    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
-    scene.recorder.judge_steps(|_| Some(Finding::DidNotHelp));
+    scene.log.add_repair(ms(scene.now), "shop", "runbook unlock", ActionOutcome::Ok, "1.2", None);
+    scene.log.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
+    scene.changes_state(StateName::Settling, StateName::Suspect, StateReason::NotHelped);
     assert_eq!(scene.results()[2..], [RepairResult::DidNotHelp, RepairResult::Helped]);
 
     let outage = &scene.shop().outages[0];
@@ -322,16 +424,16 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
 fn the_metrics_count_each_judged_repair_once() {
     let mut scene = Scene::new();
     for outcome in [ActionOutcome::Failed, ActionOutcome::WouldAct, ActionOutcome::Ok, ActionOutcome::Ok] {
-        scene.recorder.add_repair(ms(10), "shop", "restart", outcome, Some("1.1"));
+        scene.log.add_repair(ms(10), "shop", "restart", outcome, "1.1", Some(7));
     }
     assert_eq!(scene.take_counts(), OutageCounts { did_not_help: 1, ..OutageCounts::default() });
 
-    for finding in [Some(Finding::Pending), Some(Finding::DidNotHelp), None, Some(Finding::DidNotHelp)] {
-        scene.recorder.judge_steps(|_| finding);
+    for reason in [StateReason::NotHelped, StateReason::Recovered] {
+        scene.changes_state(StateName::Settling, StateName::Healthy, reason);
     }
-    scene.recorder.add_repair(ms(10), "shop", "runbook unlock", ActionOutcome::Ok, None);
-    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
-    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::DidNotHelp);
+    scene.log.add_repair(ms(10), "shop", "runbook unlock", ActionOutcome::Ok, "1.2", None);
+    scene.log.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
+    scene.log.judge_runbook("shop", "runbook unlock", RepairResult::DidNotHelp);
     assert_eq!(scene.take_counts(), OutageCounts { helped: 1, did_not_help: 1, down_ms: 0 });
     assert_eq!(scene.take_counts(), OutageCounts::default());
 }
@@ -354,9 +456,9 @@ fn the_metrics_count_the_downtime_that_this_warden_has_recorded() {
 fn the_outages_that_one_page_covers_are_one_incident() {
     let mut scene = Scene::new();
     scene.play(&[(Down, 10), (Works, 980), (Down, 60), (Works, 40), (Down, 60)]);
-    scene.recorder.add_page("shop");
+    scene.log.add_page("shop");
     scene.play(&[(Down, 10), (Works, 30), (Down, 20)]);
-    scene.recorder.mark_page_shared("shop", ms(1000));
+    scene.log.mark_page_shared("shop", ms(1000));
     scene.play(&[(Works, 780), (Down, 5), (Works, 1)]);
     scene.restart(1);
 
@@ -372,14 +474,11 @@ fn the_outages_that_one_page_covers_are_one_incident() {
 #[test]
 fn the_time_of_the_present_boot_follows_a_step_of_the_clock() {
     let mut scene = Scene::new();
-    scene.recorder.record.boot_id = Some("new".into());
-    scene.recorder.record.boots =
-        ["old", "new"].map(|id| Boot { id: id.into(), at_ms: ms(0), ..Boot::default() }).into();
+    let boots = ["old", "new"].map(|id| Boot { id: id.into(), at_ms: ms(0), ..Boot::default() }).into();
+    scene.log = resume(OutageRecord { boot_id: Some("new".into()), boots, ..scene.log.record().clone() });
 
-    scene.facts.at = Timestamp::ZERO + std::time::Duration::from_secs(10);
-    scene.now += 3600;
-    scene.pass(1);
-    assert_eq!(Vec::from_iter(scene.recorder.record().boots.iter().map(|boot| seconds(boot.at_ms))), [0, 3600]);
+    scene.log.observe(ClockReading { unix_ms: ms(3610), ..at(10) }, &scene.facts);
+    assert_eq!(Vec::from_iter(scene.log.record().boots.iter().map(|boot| seconds(boot.at_ms))), [0, 3600]);
 }
 
 /// On a busy host, systemd shows the unit as failed before it restarts it.
@@ -394,18 +493,19 @@ fn an_agent_that_exits_to_load_new_settings_has_no_outage() {
         let state = Some(UnitState { activity: Activity::Failed, last_exit: LastExit::Code(status), ..idle });
         warden.step(Timestamp::ZERO, START_MS, WardenInput::UnitChanged { subject: name.clone(), state });
 
-        let mut recorder = OutageRecorder::resume(OutageRecord::default());
-        recorder.observe(START_MS, &warden.facts());
-        assert_eq!(recorder.record().subjects[name.as_str()].outages.len(), outages, "{name} exits with {status}");
+        let mut log = resume(OutageRecord::default());
+        log.observe(at(0), &warden.facts());
+        assert_eq!(log.record().subjects[name.as_str()].outages.len(), outages, "{name} exits with {status}");
     }
 }
 
 #[test]
 fn every_kind_of_failing_probe_has_the_cause_probe_failed() {
     for fault in ["BROKEN probe_failed", "BROKEN wants_human", "BROKEN cannot_see"] {
-        let shop = Scene::new().facts.subjects.remove(0);
-        let shop = SubjectFacts { kind: SubjectKind::Unit, fault: Fault::parse(fault), ..shop };
-        assert_eq!(outage_cause(&shop).unwrap().reason, "probe_failed", "{fault}");
+        let mut scene = Scene::new();
+        scene.facts.subjects[0].kind = SubjectKind::Unit;
+        scene.fails_with(fault, 1);
+        assert_eq!(scene.shop().outages[0].cause.as_ref().unwrap().reason, "probe_failed", "{fault}");
     }
 }
 
@@ -438,7 +538,7 @@ fn a_flapping_subject_keeps_its_total_and_its_newest_outages_and_costs_others_no
     let down = scene.periods().into_iter().filter(|(state, ..)| *state == UptimeState::Down);
     assert_eq!(down.map(|(_, start, end)| end - start).sum::<u64>(), 9000);
     assert_eq!(outages.iter().map(|(_, _, down)| down).sum::<u64>(), 9000);
-    assert_eq!(scene.recorder.record().subjects["other"].outages[0].down_ms, 10_000);
+    assert_eq!(scene.log.record().subjects["other"].outages[0].down_ms, 10_000);
 }
 
 #[test]
@@ -453,9 +553,19 @@ fn the_largest_record_fits_its_size_limit() {
         paged: false,
         merged: u32::MAX,
         shares_page: true,
+        fault: Fault::parse(&format!("ENVIRONMENT certificate_ends cause {}", "f".repeat(64))),
+        has_changed_state: true,
+        is_only_noticed: true,
+        has_several_causes: true,
     };
     let span = UptimeSpan { start_ms: START_MS, end_ms: START_MS, up_ms: long, down_ms: long, off_ms: long };
-    let repair = RecordedRepair { at_ms: START_MS, action: "r".repeat(72), result: RepairResult::DidNotHelp };
+    let repair = RecordedRepair {
+        at_ms: START_MS,
+        action: "r".repeat(72),
+        result: RepairResult::DidNotHelp,
+        step: Some(StepId { episode: "9".repeat(21), seq: u64::MAX }),
+        is_pending: true,
+    };
     let subject = SubjectHistory {
         spans: vec![span; MAX_SPANS + 1],
         outages: vec![outage; MAX_OUTAGES + 1],
