@@ -56,7 +56,6 @@ let
   k3sData = unique (builtins.filter (data: data != null) (mapAttrsToList (_: s: s.data_dir) cfg.subjects));
   seesHomes = optionalAttrs (inHomes k3sData) { ProtectHome = "read-only"; };
 
-  heartbeatSecret = cfg.page.secrets.heartbeat-url or null;
   pageSecret = line:
     let
       name = builtins.head (builtins.match "page-([a-z-]+):.*" line);
@@ -76,10 +75,10 @@ let
     }) // { path = cfg.rungPath; };
     "zeta-bft-runbook@" = service "zeta-bft-runbook@.service" (_: { }) // { path = runbookPath; };
     "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
-    "zeta-bft-page@" = service "zeta-bft-page@.service" (s: { LoadCredential = map pageSecret s.LoadCredential; }) // { path = cfg.page.path or [ ]; };
-    "zeta-bft-page@warden" = service "zeta-bft-page@warden.service.d/standby.conf" (s: optionalAttrs (heartbeatSecret != null) {
-      BindReadOnlyPaths = builtins.replaceStrings [ "/etc/zeta-bft/keys/page-heartbeat-url" ] [ "${heartbeatSecret}" ] s.BindReadOnlyPaths;
-    }) // { overrideStrategy = "asDropin"; path = cfg.page.path or [ ]; };
+    # It has no vote, so a switch may restart it at any time.
+    zeta-bft-pager = service "zeta-bft-pager.service" (_: { })
+      // { path = cfg.page.path or [ ]; wantedBy = [ "zeta-bft.target" ]; restartIfChanged = true; };
+    "zeta-bft-pager-secrets@" = service "zeta-bft-pager-secrets@.service" (s: { LoadCredential = map pageSecret s.LoadCredential; });
     "zeta-bft-crash@" = service "zeta-bft-crash@.service" (_: { });
     "zeta-bft-backoff@" = service "zeta-bft-backoff@.service" (s: { ExecStart = "${pkgs.bash}${s.ExecStart}"; });
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs

@@ -28,6 +28,14 @@ let
       ''
     else generated;
 
+  # A socket that the pager starts.
+  pagersSocket = file:
+    let socket = read file; in
+    common socket.Unit // {
+      listenStreams = [ socket.Socket.ListenStream ];
+      socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ];
+    };
+
   agentUser = name: "zeta-bft-${name}";
   # Personas of a user that is declared elsewhere, without a home of its own.
   homeless = filterAttrs (name: p: p.user != own name && p.home == "/var/lib/zeta/${name}") personas;
@@ -62,9 +70,6 @@ in
       environment.etc = {
         "zeta-bft/node.toml" = { source = nodeToml; mode = "0644"; };
         "zeta-bft/README" = { text = import ./node-readme.nix { inherit lib node; }; mode = "0644"; };
-        # `zeta-bft doctor` compares this file with the output of `zeta-bft polkit`, so it is not in security.polkit.extraConfig.
-        # polkitd sees a file that is replaced here, but not one that changes behind a link.
-        "polkit-1/rules.d/49-zeta-bft.rules" = { text = builtins.readFile ./polkit.rules; mode = "0644"; };
       };
       environment.systemPackages = [ cfg.package ] ++ optional cfg.k3s.enable k3s.mint;
       # Hints name the manual's pages, even on a system that turns `documentation` off.
@@ -130,12 +135,8 @@ in
           wantedBy = words socket.Install.WantedBy;
         };
 
-      systemd.sockets.zeta-bft-crash =
-        let socket = read "zeta-bft-crash.socket"; in
-        common socket.Unit // {
-          listenStreams = [ socket.Socket.ListenStream ];
-          socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ];
-        };
+      systemd.sockets.zeta-bft-crash = pagersSocket "zeta-bft-crash.socket";
+      systemd.sockets.zeta-bft-pager-secrets = pagersSocket "zeta-bft-pager-secrets.socket";
 
       systemd.sockets.zeta-bft-warden =
         let socket = read "zeta-bft-warden.socket"; in
@@ -145,9 +146,9 @@ in
           wantedBy = words socket.Install.WantedBy;
         };
 
-      systemd.timers = lib.genAttrs [ "zeta-bft-renew" "zeta-bft-warden-check" ] (name:
-        let timer = read "${name}.timer"; in
-        common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; });
+      systemd.timers.zeta-bft-renew =
+        let timer = read "zeta-bft-renew.timer"; in
+        common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; };
 
       systemd.slices =
         let
@@ -169,7 +170,6 @@ in
         };
 
       networking.firewall = metrics.firewall;
-      security.polkit.enable = true;
     })
   ];
 }

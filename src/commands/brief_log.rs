@@ -57,7 +57,7 @@ where
         event.record(&mut text);
         let EventText { message, fields } = text;
         let process = self.process;
-        let is_page = event.metadata().name() == zeta_bft_paging::pager::LOG_EVENT;
+        let is_page = event.metadata().name() == zeta_bft_paging::link::LOG_EVENT;
         let line = if is_page {
             message
         } else {

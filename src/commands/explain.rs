@@ -454,6 +454,7 @@ mod tests {
         let response =
             decide_response(situation, Some(&SubjectDetails { ticks: Some(ticks), ..SubjectDetails::default() }));
         let report = SubjectReport {
+            error_digest: None,
             node: "node-1".into(),
             response,
             changes: None,

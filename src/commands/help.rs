@@ -14,8 +14,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Audit", &["history", "verify"]),
     ("Try it and set it up", &["up", "init", "adopt", "guard", "check-config", "apply", "test-page", "targets"]),
     ("Members and keys", &["member", "rotate-key", "keygen", "roster", "certify"]),
-    ("Daemons, started by systemd or `up`", &["warden", "agent", "wrap", "post"]),
-    ("Print documentation and files", &["man", "completions", "polkit"]),
+    ("Daemons, started by systemd or `up`", &["warden", "pager", "agent", "wrap", "post"]),
+    ("Print documentation and files", &["man", "completions"]),
 ];
 const UNGROUPED: &str = "Other commands";
 

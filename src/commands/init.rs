@@ -1,7 +1,6 @@
 //! `zeta-bft init`: creates this node's configuration, keys and roster, then starts the committee.
 
 use super::ask::{ask_overview, block_on, replace_controls};
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_causes::Cause;
@@ -15,9 +14,8 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
-use zeta_bft_setup::outside::{self, PolkitRuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
-use zeta_bft_setup::{self as setup, SetupError, activation};
+use zeta_bft_setup::{self as setup, SetupError, activation, outside};
 use zeta_bft_status::problems::Severity;
 use zeta_bft_status::tracker;
 
@@ -45,7 +43,7 @@ pub struct Args {
     /// Run only the personas' agents, which guard k3s and your services. No vendor's CLI or account is needed.
     #[arg(long, conflicts_with = "refresh")]
     no_personas: bool,
-    /// After a change to node.toml: rewrite the polkit rule, start the units of added personas and stop those of removed ones.
+    /// After a change to node.toml: start the units of added personas and stop those of removed ones.
     /// Changes nothing in /etc/zeta-bft, and restarts no daemon; see `zeta-bft apply`.
     #[arg(long, conflicts_with_all = ["node", "cluster"])]
     refresh: bool,
@@ -219,16 +217,16 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
     })
 }
 
-/// Updates the polkit rule and the units to match a changed configuration.
+/// Updates the units to match a changed configuration.
 fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     if let Some(dir) = paths.dir() {
-        let message = format!("{} has no systemd units or polkit rule to refresh", dir.display());
+        let message = format!("{} has no systemd units to refresh", dir.display());
         return Err(Failure::new(message).hint("use `--refresh` without `--dir`"));
     }
     let settings = config::load(paths).map_err(super::config_failure)?;
     if current_platform().is_nixos() {
         say!(
-            "nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}",
+            "nothing to refresh: NixOS manages the units. To change them, {}",
             current_platform().apply_config_advice()
         );
         return Ok(ExitCode::SUCCESS);
@@ -247,26 +245,10 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `retire_removed`,
+/// Updates the agents' sandbox and, unless `no_start`, activates the units. With `retire_removed`,
 /// also stops the units of removed personas. A failed step is reported and the others still run.
 fn update_system(settings: &Settings, no_start: bool, retire_removed: bool) -> ExitCode {
     let mut failed = false;
-    match outside::write_polkit_rule(Path::new(outside::POLKIT_RULES)) {
-        Ok(PolkitRuleFile::Written(path)) => say!("wrote {}", path.display()),
-        Ok(PolkitRuleFile::Unchanged(path)) => say!("{} is up to date", path.display()),
-        Ok(PolkitRuleFile::NoPolkit) => say!(
-            "{} does not exist, so pages cannot be sent. Install polkit, then run `zeta-bft init --refresh`",
-            outside::POLKIT_RULES
-        ),
-        Err((path, error)) => {
-            failed = true;
-            let failure = Failure::new(format!("cannot write {}: {error}", path.display()));
-            complain!(
-                "{}",
-                failure.hint("save the output of `zeta-bft polkit` there; pages cannot be sent until then")
-            );
-        }
-    }
 
     if let Err(failure) = zeta_bft_setup::agent_sandbox::update(settings) {
         failed = true;

@@ -27,8 +27,7 @@ mod lookout;
 mod man;
 mod names;
 mod overview;
-mod page;
-mod polkit;
+mod pager;
 mod post;
 mod posts;
 mod quorum;
@@ -129,11 +128,9 @@ enum Command {
     RestoreCli(restore_cli::Args),
     #[command(hide = true)]
     SaveConfig(save_config::Args),
-    #[command(hide = true)]
-    Page(page::Args),
+    Pager(pager::Args),
     #[command(hide = true)]
     Leash(leash::Args),
-    Polkit(polkit::Args),
 }
 
 impl Command {
@@ -237,8 +234,7 @@ impl Cli {
             Command::Lookout(args) => daemon::patiently(lookout::run(&paths, args)),
             Command::RestoreCli(args) => restore_cli::run(&paths, &args),
             Command::SaveConfig(args) => save_config::run(&paths, &args),
-            Command::Page(args) => page::run(&paths, &args),
-            Command::Polkit(args) => polkit::run(args),
+            Command::Pager(args) => daemon::patiently(pager::run(&paths, &args)),
         }
     }
 }

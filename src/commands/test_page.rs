@@ -15,7 +15,7 @@ use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
 
-/// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
+/// Time allowed for the pager to read its secrets. It is added to the longest delivery timeout in `[page]`.
 const START_LIMIT: Duration = Duration::from_secs(45);
 /// How long to wait for the warden to answer a keep-alive ping. It is longer than usual, because a busy warden may
 /// answer late while it starts sending the test page to every destination.
@@ -23,7 +23,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// Send a test page to every destination in `[page]`, and show each result.
 ///
-/// The page takes the path of a real one, through the running warden. Undelivered pages are retried at once for each destination
+/// The page takes the path of a real one, through the running pager. Undelivered pages are retried at once for each destination
 /// that accepts it. On a node, run it as root.
 ///
 /// Exit code: 0 all delivered, 1 a delivery failed or none is configured, 3 the warden could not be asked.

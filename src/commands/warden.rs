@@ -7,7 +7,6 @@ pub use settings::warden_settings;
 use super::daemon;
 use std::process::ExitCode;
 use std::sync::Arc;
-use zeta_bft_backend::heartbeat::HeartbeatSender;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_cli::error::Failure;
@@ -20,8 +19,6 @@ use zeta_bft_host::config_watch::ConfigChanges;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_journal::JournalError;
 use zeta_bft_net::keys::KeyFileError;
-use zeta_bft_paging::courier::Courier;
-use zeta_bft_paging::destination::Destination;
 use zeta_bft_settings::manual;
 use zeta_bft_status::problems::journal;
 use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
@@ -69,22 +66,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
                 .with_runbooks(zeta_bft_up::runbook::runbook_commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
-            let courier = Courier::new(backend.clone(), |up, notice| async move { up.deliver(notice).await });
-            warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
+            warden::run(warden_settings(settings), roster, key, journal, backend, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone())
                 .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
                 .with_saved_stops();
-            let senders = (backend.clone(), HeartbeatSender::listen(paths));
-            let courier = Courier::new(senders, |(unit, heartbeats), notice| async move {
-                if notice.destination == Destination::Heartbeat
-                    && let Some(result) = heartbeats.send(unit.may_send_pages()).await
-                {
-                    return result;
-                }
-                unit.send_page(notice.to_json().as_bytes()).await
-            });
-            warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
+            warden::run(warden_settings(settings), roster, key, journal, backend, shutdown).await
         };
 
         match ended {

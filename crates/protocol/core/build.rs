@@ -10,7 +10,7 @@ const PROTO: &str = "../../../proto";
 const FILES: [&str; 9] = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet", "host", "page"];
 
 /// The status messages derive serde, so that the .proto files also define the JSON output.
-const VIEWS: [&str; 12] = [
+const VIEWS: [&str; 14] = [
     "QuorumView",
     "PersonaView",
     "HoldView",
@@ -23,6 +23,8 @@ const VIEWS: [&str; 12] = [
     "LookView",
     "HistoryEntry",
     "PageResult",
+    "PageBacklog",
+    "UndeliveredPages",
 ];
 /// The fields of [`VIEWS`] that the JSON output leaves out, or shows in another form.
 const NOT_IN_JSON: [&str; 6] = [
@@ -69,6 +71,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         config =
             config.type_attribute(format!(".zeta.bft.v1.{name}"), "#[derive(serde::Serialize, serde::Deserialize)]");
     }
+    // The warden sends it to the pager as part of a problem.
+    config =
+        config.type_attribute(".zeta.bft.v1.Prospect.instruction", "#[derive(serde::Serialize, serde::Deserialize)]");
     for field in NOT_IN_JSON {
         config = config.field_attribute(format!(".zeta.bft.v1.{field}"), "#[serde(skip)]");
     }

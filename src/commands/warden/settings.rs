@@ -3,10 +3,9 @@
 use zeta_bft_config as config;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::USER;
-use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::settings::{FileReaders, FleetGateSettings, WardenSettings};
 
-pub fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettings {
+pub fn warden_settings(node: config::Settings) -> WardenSettings {
     let mut problems = config::problems::problem_sources(&node);
     problems.push(zeta_bft_report::login::expiring_login_problems);
 
@@ -15,29 +14,21 @@ pub fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettin
     let files = FleetPaths(node.paths.clone());
     let fleet = node.fleet.map(|fleet| FleetGateSettings {
         k3s: fleet.k3s.map(|(subject, _)| subject),
-        page_after: fleet.page_after,
         user: USER,
         socket: files.gate_socket(),
         hold_file: files.warden_hold_file(),
     });
-    let sources = FileReaders {
-        routes: |paths| Some(config::load(paths).ok()?.page.routes()),
-        staffing: zeta_bft_posts::status::read_summary,
-        problems,
-    };
+    let sources = FileReaders { staffing: zeta_bft_posts::status::read_summary, problems };
 
     WardenSettings {
         paths: node.paths,
         policy: node.policy,
-        has_fixed_repeats: node.has_fixed_repeats,
         isolation: node.isolation,
         metrics_address: node.warden_metrics,
         fleet,
         k3s_directories,
         runbooks,
         diagnosis: node.diagnosis,
-        routes: node.page.routes(),
-        courier,
         file_readers: sources,
     }
 }

@@ -80,8 +80,9 @@ fn following_the_advice_resolves_each_kind_of_problem() {
     // advised `release` brings lior back.
     std::fs::write(&broken, "").unwrap();
     await_problem(&node, "failing", "release lior");
-    let history = node.ask(&["history", "lior"]);
-    assert!(history.contains("restart of lior after BROKEN: ran but did not help"), "{history}");
+    node.wait_until(PATIENCE, "the restart did not help", || {
+        node.ask(&["history", "lior"]).contains("restart of lior after BROKEN: ran but did not help")
+    });
     await_problem(&node, "pages_undelivered", "test-page");
     node.ask(&["hold", "lior", "--reason", "test"]);
     kill(node.pid("lior"), Signal::KILL);

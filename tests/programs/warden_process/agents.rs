@@ -16,7 +16,6 @@ use zeta_bft_host::clock;
 use zeta_bft_net::v1::submit_request::Submission;
 use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 use zeta_bft_net::{keys, v1};
-use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::OpenJournal;
 
 const INVOCATION: InvocationId = InvocationId([7; 16]);
@@ -89,8 +88,7 @@ async fn with_warden_on(
     let subjects = settings.policy.subjects.keys().cloned().collect();
     let backend = StubManager { unit_of, subjects, watchers: Mutex::default() };
     let (stop, stopped) = oneshot::channel::<()>();
-    let courier = Courier::new((), |(), _| async { Ok(()) });
-    let settings = zeta_bft::commands::warden_settings(settings, courier);
+    let settings = zeta_bft::commands::warden_settings(settings);
     let warden = zeta_bft_warden::run(settings, roster, key, journal, backend, async {
         let _ = stopped.await;
     });

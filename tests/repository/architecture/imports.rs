@@ -37,7 +37,11 @@ pub fn without_tests(code: &str) -> &str {
 pub fn paths(code: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (at, _) in ["crate::", "super::", "zeta_bft_"].into_iter().flat_map(|start| code.match_indices(start)) {
-        if !code[..at].ends_with("::") && !code[..at].ends_with('"') && !code[..at].ends_with("(in ") {
+        if !code[..at].ends_with("::")
+            && !code[..at].ends_with('"')
+            && !code[..at].ends_with("(in ")
+            && !code[..at].ends_with("self as ")
+        {
             expand("", &mut &code[at..], &mut found);
         }
     }

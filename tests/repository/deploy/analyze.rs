@@ -5,14 +5,15 @@ use crate::unit::Unit;
 use std::process::Command;
 
 /// The highest allowed `systemd-analyze security` scores, in tenths.
-const EXPOSURE: [(&str, u32); 12] = [
+const EXPOSURE: [(&str, u32); 13] = [
     ("zeta-bft-fleet.service", 19),
     ("zeta-bft-warden.service", 12),
     ("zeta-guard-post-1.service", 10),
     ("zeta-bft-hand.service", 15),
     ("zeta-bft-lookout.service", 15),
     ("zeta-bft-agent@.service", 25),
-    ("zeta-bft-page@.service", 17),
+    ("zeta-bft-pager.service", 17),
+    ("zeta-bft-pager-secrets@.service", 17),
     ("zeta-bft-crash@.service", 25),
     ("zeta-bft-renew.service", 25),
     ("zeta-bft-rung@.service", 33),

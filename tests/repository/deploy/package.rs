@@ -97,13 +97,11 @@ fn the_package_is_reproducible_owned_by_root_and_complete() {
     for unit in Unit::all() {
         same(&format!("lib/systemd/system/{}", unit.name), &format!("systemd/{}", unit.name));
     }
-    let drop_in = "zeta-bft-page@warden.service.d/standby.conf";
-    same(&format!("lib/systemd/system/{drop_in}"), &format!("systemd/{drop_in}"));
     let root_program = run(Command::new(unpacked.join("usr/bin/zeta-bft-root")).arg("--version"));
     assert!(text(&root_program.stdout).starts_with("zeta-bft-root "), "{root_program:?}");
     assert_links_resolve(&unpacked);
     let control = std::fs::read_to_string(unpacked.join("DEBIAN/control")).unwrap();
-    for needed in ["libc6 (>= ", "systemd (>= 252)", "mount", "dbus", "polkitd"] {
+    for needed in ["libc6 (>= ", "systemd (>= 252)", "mount", "dbus"] {
         assert!(control.lines().any(|line| line.starts_with("Depends: ") && line.contains(needed)), "{control}");
     }
     assert!(!control.contains("Recommends"), "{control}");

@@ -47,7 +47,8 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
         "zeta-bft-checks.service",
         "zeta-bft-crash.socket",
         "zeta-bft-renew.timer",
-        "zeta-bft-warden-check.timer",
+        "zeta-bft-pager.service",
+        "zeta-bft-pager-secrets.socket",
         "zeta-bft-backoff@%N.service",
         "zeta-bft-warden.socket",
         "zeta-bft-warden.service",
@@ -164,7 +165,7 @@ fn a_persona_runs_unsandboxed_as_its_own_user_without_keys_and_is_oom_killed_fir
 
 #[test]
 fn the_warden_and_agents_are_unprivileged_offline_and_get_only_their_own_key() {
-    for unit in warden_and_agent().iter().chain(&[Unit::read("zeta-bft-page@.service")]) {
+    for unit in warden_and_agent().iter().chain(&[Unit::read("zeta-bft-pager.service")]) {
         assert!(unit.value("User").unwrap().starts_with("zeta-bft-"), "{}", unit.name);
         for (key, value) in [
             ("CapabilityBoundingSet", ""),
@@ -188,7 +189,7 @@ fn the_warden_and_agents_are_unprivileged_offline_and_get_only_their_own_key() {
             ("SystemCallFilter", "@system-service ~@privileged @resources @setuid @keyring @memlock"),
             ("RemoveIPC", "yes"),
         ] {
-            if (unit.name.as_str(), key) != ("zeta-bft-page@.service", "MemoryDenyWriteExecute") {
+            if (unit.name.as_str(), key) != ("zeta-bft-pager.service", "MemoryDenyWriteExecute") {
                 unit.is(key, value);
             }
         }
@@ -223,7 +224,7 @@ fn only_personas_need_room_in_tmp_and_commands_get_a_tmp_of_their_own() {
     }
     assert!(!read("fleet/zeta-bft-etcd.service").contains("PrivateDevices"));
 
-    for name in ["agent", "page", "rung", "user-rung"] {
+    for name in ["agent", "rung", "user-rung"] {
         let unit = Unit::read(&format!("zeta-bft-{name}@.service"));
         unit.is("TemporaryFileSystem", "/tmp:mode=1777 /var/tmp:mode=1777");
         unit.is("DevicePolicy", "closed");

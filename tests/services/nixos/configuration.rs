@@ -337,16 +337,6 @@ fn check_config_accepts_the_generated_file() {
 }
 
 #[test]
-fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
-    for configuration in ["{ zeta.bft.active = true; }", EVERYTHING] {
-        let node = node(configuration);
-        let rule = &node.0["etc"]["polkit-1/rules.d/49-zeta-bft.rules"];
-        assert_eq!(rule["text"].as_str().unwrap(), zeta_bft_config::polkit::rule());
-        assert_eq!((&rule["mode"], &node.0["polkit"]["enable"]), (&"0644".into(), &true.into()));
-    }
-}
-
-#[test]
 fn an_invalid_committee_fails_an_assertion_with_the_reason() {
     for (configuration, says) in [
         ("enable.vera = false;", "needs at least three vendors, but the enabled personas have 2"),

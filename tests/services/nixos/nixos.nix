@@ -65,8 +65,6 @@ in
         options = lib.genAttrs [ "users" "groups" "commands" ] (_: option (types.listOf value) [ ]) // { runAs = option types.str "ALL:ALL"; };
       }))
       [ ];
-    security.polkit.enable = option types.bool false;
-    security.polkit.extraConfig = option types.lines "";
     services.k3s.extraFlags = option (types.oneOf [ types.str (types.listOf types.str) ]) [ ];
     services.k3s.disableAgent = option types.bool false;
     services.k3s.nodeName = option (types.nullOr types.str) null;

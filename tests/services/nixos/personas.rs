@@ -109,7 +109,7 @@ fn pages_and_root_steps_can_extend_their_path() {
            rungPath = [ pkgs.openssl ]; personas.otto.ladder = [ { action = "run"; argv = [ "/bin/true" ]; } ];"#,
         "",
     );
-    assert_eq!(strings(&node.service("zeta-bft-page@")["path"]), [node.package("curl")]);
+    assert_eq!(strings(&node.service("zeta-bft-pager")["path"]), [node.package("curl")]);
     for unit in ["zeta-bft-rung@", "zeta-bft-rung@otto-0"] {
         assert_eq!(strings(&node.service(unit)["path"]), [node.package("openssl")], "{unit}");
     }
@@ -119,7 +119,7 @@ fn pages_and_root_steps_can_extend_their_path() {
 #[test]
 fn a_page_secret_comes_from_the_named_file() {
     let node = with(r#"page = { webhook = "secret"; secrets.webhook-url = "/run/secrets/hook"; };"#, "");
-    let credentials = node.service("zeta-bft-page@")["serviceConfig"]["LoadCredential"].to_string();
+    let credentials = node.service("zeta-bft-pager-secrets@")["serviceConfig"]["LoadCredential"].to_string();
     for line in ["page-webhook-url:/run/secrets/hook", "page-webhook-token:/etc/zeta-bft/keys/page-webhook-token"] {
         assert!(credentials.contains(line), "{credentials}");
     }
@@ -130,10 +130,8 @@ fn a_page_secret_comes_from_the_named_file() {
                     secrets.heartbeat-url = "/run/secrets/beat"; };"#,
         "",
     );
-    let credentials = node.service("zeta-bft-page@")["serviceConfig"]["LoadCredential"].to_string();
+    let credentials = node.service("zeta-bft-pager-secrets@")["serviceConfig"]["LoadCredential"].to_string();
     assert!(credentials.contains("page-heartbeat-url:/run/secrets/beat"), "{credentials}");
-    let watched = node.service("zeta-bft-page@warden")["serviceConfig"]["BindReadOnlyPaths"].to_string();
-    assert!(watched.contains("-/run/secrets/beat:"), "{watched}");
     let page = json!({ "alertmanager": ["http://a", "http://b"], "slack": "secret", "heartbeat": "secret", "heartbeat_interval": "5m" });
     assert_eq!(node.0["settings"]["page"], page);
 }

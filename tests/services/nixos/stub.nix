@@ -32,7 +32,6 @@ in
   groups = lib.attrNames config.users.groups;
   inherit (config.environment) pathsToLink;
   inherit (config.networking) firewall;
-  polkit = config.security.polkit;
   tmpfiles = config.systemd.tmpfiles.rules;
   commands = textsBy "name" config.environment.systemPackages;
   inherit (config.systemd) services sockets slices targets timers;

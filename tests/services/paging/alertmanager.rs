@@ -1,6 +1,5 @@
 //! Page delivery to Debian's Alertmanager.
 
-use crate::delivery::SPOOL;
 use crate::{LOGIN, OVERLOADED, QUOTA, configure, start, write};
 use serde_json::{Value, json};
 use std::fs;
@@ -79,7 +78,7 @@ fn the_alerts_that_release_0_6_0_opened_are_resolved_and_not_opened_again() {
     write(&node, "etc/node.toml", &node.read("etc/node.toml").replacen("\"zeta\"", "\"compat\"", 1));
     node.start_committee();
     node.process = None;
-    write(&node, SPOOL, &recorded("pages-news.json"));
+    write(&node, "state/warden/pages.json", &recorded("pages-news.json"));
     node.start_up();
 
     wait_until("they are resolved", || has_all("resolved"));

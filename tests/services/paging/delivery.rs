@@ -8,8 +8,8 @@ use std::process::Command;
 use testkit::local::{Node, http_get, wait_until};
 use testkit::webhook::Webhook;
 
-pub const SPOOL: &str = "state/warden/pages.json";
-/// The warden's saved pages (`pages.json`), constructed. The first is left over when `[posts]` is removed from the
+pub const SPOOL: &str = "pages.json";
+/// The saved pages (`pages.json`), constructed. The first is left over when `[posts]` is removed from the
 /// configuration. An earlier release saved the second, so its secret is not masked.
 const OPEN_PAGES: &str = r#"{"version":1,"queue":[],"alerts":[
     {"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors","started_ms":5,"ended_ms":null},
@@ -42,6 +42,11 @@ fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_m
         node.child(&["warden"]).is_some_and(|new| new != old) && node.run(&["quorum"]).code < 3
     });
     wait_until("it is still undelivered", || undelivered(&node, 1));
+    let old = node.kill(&["pager"]);
+    let attempts = webhook.requests().len();
+    wait_until("the next pager has it", || {
+        node.child(&["pager"]).is_some_and(|new| new != old) && webhook.requests().len() > attempts
+    });
 
     node.process = None;
     std::fs::remove_dir_all(node.file("run")).unwrap();
@@ -84,7 +89,7 @@ fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     write(&node, SPOOL, "{\"version\":1,\"alerts\":[");
     // Make every write of the spool (the file of undelivered pages) fail, by putting a directory in the place of its
     // temporary file.
-    std::fs::create_dir(node.file("state/warden/pages.json.new")).unwrap();
+    std::fs::create_dir(node.file("pages.json.new")).unwrap();
     node.start_committee();
     write(&node, "error", QUOTA);
     wait_until("it pages", || node.read("pages").starts_with("firing quota t0ken a: otto is blocked"));
@@ -93,7 +98,7 @@ fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
             .iter()
             .all(|line| node.read("log").contains(line))
     });
-    assert!(node.file("state/warden/pages.json.damaged").exists());
+    assert!(node.file("pages.json.damaged").exists());
     write(&node, "error", "");
     wait_until("it is resolved", || {
         node.read("pages").contains("\nresolved quota t0ken a: resolved: otto works again after ")

@@ -1,10 +1,10 @@
-//! Tests the sizes in docs/paging-reference.md. Pages reach `zeta-bft page` in a file, as they do under systemd.
+//! Tests the sizes in docs/paging-reference.md.
 
 use crate::delivery::SPOOL;
 use crate::write;
 use serde_json::{Value, json};
 use std::fs;
-use testkit::local::{Node, Ran, wait_until};
+use testkit::local::{Node, Process, wait_until};
 use testkit::webhook::Webhook;
 use zeta_bft_status::page_text::PageText;
 
@@ -18,17 +18,33 @@ fn notice(destination: &str, text: &str) -> Value {
     json!({ "id": 1, "destination": destination, "topic": { "cause": "test" }, "text": text, "started_ms": 1 })
 }
 
-fn try_deliver(node: &Node, notice: &Value) -> Ran {
-    let file = node.paths.page("1");
-    fs::create_dir_all(file.parent().unwrap()).unwrap();
-    fs::write(file, notice.to_string()).unwrap();
-    node.run(&["page", "1"])
+fn spool_with(notice: &Value) -> String {
+    let delivery = json!({ "notice": notice, "queued_ms": zeta_bft_host::clock::unix_ms() });
+    json!({ "version": 1, "alerts": [], "queue": [delivery] }).to_string()
+}
+
+/// Starts a pager with the node's configuration and only `notice` in its queue. Returns the result of its first attempt.
+fn try_deliver(node: &Node, notice: &Value) -> Result<(), String> {
+    let apart = Node::new("a", "");
+    fs::remove_dir_all(apart.paths.config()).unwrap();
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([node.paths.config(), apart.paths.config()])
+            .status()
+            .unwrap()
+            .success()
+    );
+    write(&apart, SPOOL, &spool_with(notice));
+
+    let _pager = Process::spawn(apart.command().arg("pager"), &apart.file("log"));
+    wait_until("an attempt", || !apart.file(SPOOL).exists() || apart.read("log").contains("delivery failed"));
+    if apart.file(SPOOL).exists() { Err(apart.read("log")) } else { Ok(()) }
 }
 
 #[track_caller]
 fn deliver(node: &Node, notice: &Value) {
-    let ran = try_deliver(node, notice);
-    assert_eq!(ran.code, 0, "{ran:?}");
+    try_deliver(node, notice).unwrap();
 }
 
 fn last_text(receiver: &Webhook, pointer: &str) -> String {
@@ -102,8 +118,9 @@ fn a_page_is_whole_at_each_services_limit_and_cut_above_it() {
 fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     let units: String =
         (0..58).map(|n| format!("[subjects.u{n:063}]\nkind = 'unit'\nunit = 'u{n}.service'\n")).collect();
-    let mut node = initialised(&format!("[policy]\npage_interval = '2s'\n{units}"));
+    let mut node = initialised(&format!("webhook = 'http://127.0.0.1:1/'\n[policy]\npage_interval = '2s'\n{units}"));
     node.start(&["warden"]);
+    let _pager = Process::spawn(node.command().arg("pager"), &node.file("log"));
 
     let queued = || {
         let spool: Value = serde_json::from_str(&node.read(SPOOL)).ok()?;
@@ -118,8 +135,7 @@ fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     assert!((2048 - 66..=2048).contains(&text.chars().count()), "{text}");
     assert!(text.contains(",… | ") && text.contains("| Next step: Bring back each agent"), "{text}");
 
-    deliver(&node, &notice);
-    assert!(node.read("pages").contains(text));
+    wait_until("the command has it", || node.read("pages").contains(text));
 }
 
 #[test]
@@ -137,25 +153,24 @@ fn a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above() {
 
     for (file, text) in files {
         write(&node, file, &format!("{text}\n"));
-        let refused = try_deliver(&node, &notice("webhook", "text"));
-        assert!(refused.text.contains(&format!("larger than the limit of {} bytes", text.len())), "{refused:?}");
+        let refused = try_deliver(&node, &notice("webhook", "text")).unwrap_err();
+        assert!(refused.contains(&format!("larger than the limit of {} bytes", text.len())), "{refused:?}");
         write(&node, file, text);
     }
 }
 
 #[test]
 fn the_queue_is_read_at_its_limit_and_set_aside_above() {
-    let mut node = initialised("");
-    let delivery = json!({ "notice": notice("command", "still queued"), "queued_ms": zeta_bft_host::clock::unix_ms() });
-    let spool = json!({ "version": 1, "alerts": [], "queue": [delivery] }).to_string();
+    let mut node = initialised("webhook = 'http://127.0.0.1:1/'\n");
+    let spool = spool_with(&notice("webhook", "still queued"));
 
     write(&node, SPOOL, &padded(&spool, 32 << 20));
-    node.start(&["warden"]);
+    node.start(&["pager"]);
     wait_until("a failed attempt is saved", || fs::metadata(node.file(SPOOL)).is_ok_and(|file| file.len() < 1 << 20));
     assert!(node.read(SPOOL).contains("still queued"));
 
     node.process = None;
     write(&node, SPOOL, &padded(&spool, (32 << 20) + 1));
-    node.start(&["warden"]);
-    wait_until("it is set aside", || node.file("state/warden/pages.json.damaged").exists());
+    node.start(&["pager"]);
+    wait_until("it is set aside", || node.file("pages.json.damaged").exists());
 }

@@ -80,7 +80,7 @@ fn the_bars_show_outages_repairs_and_unrecorded_time_with_failing_subjects_first
     let node = started_with_record();
     let browser = &mut open(&node);
     browser.await_text("#bars", "lior up 93.");
-    browser.await_text("#bars", "% up · 60 min down · 3 repairs · 2 h held or stopped · 6 h not recorded");
+    browser.await_text("#bars", "% up · 60 min down · 2 repairs · 2 h held or stopped · 6 h not recorded");
     browser.await_text("#bars", "otto up 100% up · 6 h not recorded");
     assert_eq!(browser.eval("document.querySelectorAll('#bars .bar').length"), 3, "agents have no bar");
 

@@ -199,7 +199,7 @@ impl fmt::Display for DaemonRole {
             Self::Warden => f.write_str("the warden"),
             Self::Agent(persona) => write!(f, "{persona}'s agent"),
             Self::Wrapper(persona) => write!(f, "{persona}'s wrapper"),
-            Self::Page => f.write_str("the page unit"),
+            Self::Page => f.write_str("the pager"),
         }
     }
 }

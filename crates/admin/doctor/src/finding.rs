@@ -51,7 +51,7 @@ pub enum CheckGroup {
     Units,
     /// The CA and credential with which agents probe k3s.
     K3s,
-    /// systemd, D-Bus, polkit.
+    /// systemd and D-Bus.
     Bus,
     /// Directories, sockets and metrics ports of the running daemons.
     Runtime,

@@ -42,7 +42,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 use units::UnitPropertyMap;
-use zeta_bft_config::{self as config, Settings, polkit};
+use zeta_bft_config::{self as config, Settings};
 use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 use zeta_bft_host::paths::{Paths, ServiceManager, with_config_fallback};
@@ -54,7 +54,6 @@ use zeta_bft_status::problems::Problem;
 /// The message shown when a check is skipped because it applies only to an installed node.
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
 const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
-const POLKIT_UNIT: &str = "polkit.service";
 const GROUPS_NEEDING_ACCOUNTS: [CheckGroup; 3] = [CheckGroup::Users, CheckGroup::Rights, CheckGroup::Units];
 static NO_ACCOUNTS: Accounts = Accounts::none();
 
@@ -126,7 +125,7 @@ pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers, problems: &[
             Err(error) => {
                 let why = format!("cannot list users and groups: {error}");
                 sections.extend(GROUPS_NEEDING_ACCOUNTS.map(|group| ReportSection::skipped_whole(group, &why)));
-                sections.push(check_bus(&file_system, settings, None).await);
+                sections.push(check_bus(&file_system).await);
             }
         }
     } else {
@@ -189,7 +188,7 @@ pub async fn examine(paths: &Paths, warden_answers: &WardenAnswers, problems: &[
     sections
 }
 
-/// Asks systemd for the properties of the configured units and of polkit.
+/// Asks systemd for the properties of the configured units.
 async fn query_unit_properties(
     file_system: &FileSystemView,
     settings: Option<&Settings>,
@@ -199,7 +198,7 @@ async fn query_unit_properties(
         return Err(FileReadError::Other("systemd is not PID 1".into()));
     }
     let wanted = settings.map(units::required_units).unwrap_or_default();
-    units::query_properties(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
+    units::query_properties(wanted.keys()).await
 }
 
 /// The checks that apply only to an installed node: users, their rights, units, k3s and D-Bus.
@@ -269,26 +268,16 @@ async fn check_installed_node(
         sections.extend(k3s::note_unreadable_events(settings).await);
     }
 
-    let polkit_unit =
-        properties_by_unit.as_ref().ok().and_then(|properties_by_unit| properties_by_unit.get(POLKIT_UNIT).cloned());
-    sections.push(check_bus(file_system, settings, polkit_unit).await);
+    sections.push(check_bus(file_system).await);
     sections
 }
 
-/// Probes systemd, polkit and the system bus, and checks the results.
-async fn check_bus(
-    file_system: &FileSystemView,
-    settings: Option<&Settings>,
-    polkit_unit: Option<UnitPropertyMap>,
-) -> ReportSection {
+async fn check_bus(file_system: &FileSystemView) -> ReportSection {
     let answers = bus::BusProbeResults {
         systemd: tools::read_output(&["systemctl", "--version"]).await,
-        polkit: tools::read_output(&["pkaction", "--version"]).await,
-        polkit_unit,
         connected: runtime::connect(Path::new(bus::SOCKET)).await,
     };
-    let rule = settings.map(|_| polkit::rule());
-    bus::check(file_system, &answers, rule.as_deref())
+    bus::check(file_system, &answers)
 }
 
 /// Each user's rights according to `sudo -l`. Users whose rights could not be listed are absent.

@@ -72,8 +72,6 @@ const POLKIT_RULE_DIRECTORIES: &[&str] = &[
     "/usr/local/share/polkit-1/rules.d",
     "/usr/share/polkit-1/rules.d",
 ];
-/// The file name of the polkit rule that `zeta-bft init` writes. `bus::check` verifies its contents.
-pub(super) const OUR_RULE: &str = "49-zeta-bft.rules";
 /// systemd's unit directories. A user who can write to one can add a unit that runs as root.
 const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
 
@@ -224,7 +222,7 @@ fn check_root_sockets(
     }
 }
 
-/// Warns of each polkit rule, other than zeta-bft's own, that names `account` or one of its supplementary groups.
+/// Warns of each polkit rule that names `account` or one of its supplementary groups.
 fn check_polkit_rules(
     file_system: &FileSystemView,
     account: &Account,
@@ -236,7 +234,7 @@ fn check_polkit_rules(
     for directory in POLKIT_RULE_DIRECTORIES {
         let files =
             section.present_or_record_skip("polkit-rules", directory, file_system.names(directory)).unwrap_or_default();
-        for file in files.iter().filter(|file| file.ends_with(".rules") && *file != OUR_RULE) {
+        for file in files.iter().filter(|file| file.ends_with(".rules")) {
             let path = format!("{directory}/{file}");
             let Some(rule) = section.present_or_record_skip("polkit-rules", &path, file_system.read(&path)) else {
                 continue;

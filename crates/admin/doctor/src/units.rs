@@ -58,7 +58,7 @@ pub enum UnitRole {
     Target,
     /// The unit of a persona's agent or wrapper.
     Of(DaemonRole),
-    /// An instance of a template unit that runs a repair step or sends a page.
+    /// An instance of a template unit that runs a repair step.
     Instance,
     K3s,
     /// The unit of any other subject, with the uid that the unit must run as.
@@ -111,9 +111,6 @@ pub(crate) fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> 
     for runbook in &settings.runbooks {
         let template = if runbook.as_persona { "zeta-bft-user-rung" } else { "zeta-bft-runbook" };
         units.insert(format!("{template}@doctor.service"), UnitRole::Instance);
-    }
-    if settings.page.command.is_some() {
-        units.insert("zeta-bft-page@doctor.service".to_owned(), UnitRole::Instance);
     }
 
     units

@@ -1,50 +1,16 @@
-//! Sets up the parts of a node that are outside /etc/zeta-bft: the polkit rule, and the units that systemd starts.
-//!
-//! * The polkit rule file is rewritten whenever it differs from the expected text. Without polkit, none is written.
-//! * The units of the committee and of the configured personas are enabled. When a persona is removed from the
-//!   configuration, only its agent and wrapper units are disabled.
+//! Says which units systemd starts: those of the committee and of the configured personas. When a persona is removed
+//! from the configuration, only its agent and wrapper units are disabled.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
-use zeta_bft_config::polkit;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::files;
 use zeta_bft_posts::layout;
 
-/// polkit's directory for local rules.
-pub const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
-const RULE_FILE_NAME: &str = "49-zeta-bft.rules";
 /// A directory that exists only if systemd is the service manager (`sd_booted(3)`).
 pub(crate) const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 
 /// The directory in which `systemctl enable` creates a link for each unit that `zeta-bft.target` wants.
 pub(crate) const TARGET_WANTS_DIRECTORY: &str = "/etc/systemd/system/zeta-bft.target.wants";
-
-/// What [`write_polkit_rule`] did.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PolkitRuleFile {
-    Written(PathBuf),
-    Unchanged(PathBuf),
-    NoPolkit,
-}
-
-/// Writes the polkit rule into `directory` unless it is up to date. An error includes the file's path.
-pub fn write_polkit_rule(directory: &Path) -> Result<PolkitRuleFile, (PathBuf, io::Error)> {
-    if !directory.is_dir() {
-        return Ok(PolkitRuleFile::NoPolkit);
-    }
-    let path = directory.join(RULE_FILE_NAME);
-    let text = polkit::rule();
-    if files::read_regular(&path, files::SMALL_FILE).is_ok_and(|existing| existing == text.as_bytes()) {
-        return Ok(PolkitRuleFile::Unchanged(path));
-    }
-    match files::replace(&path, text.as_bytes(), 0o644) {
-        Ok(()) => Ok(PolkitRuleFile::Written(path)),
-        Err(error) => Err((path, error)),
-    }
-}
 
 /// The units that are enabled for `zeta-bft.target`, read from its `.wants` directory.
 pub fn enabled_units() -> Vec<String> {
@@ -88,24 +54,13 @@ pub(crate) fn stale_units<'a>(enabled_units: impl IntoIterator<Item = &'a str>, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::Path;
     use std::sync::Arc;
     use zeta_bft_config::{default_up_toml, parse};
     use zeta_bft_host::paths::Paths;
 
     fn policy(text: &str) -> Arc<Policy> {
         parse(text, "node.toml", &Paths::below(Path::new("/tmp/x"))).unwrap().policy
-    }
-
-    #[test]
-    fn the_polkit_rule_is_written_only_if_it_differs_and_polkit_is_installed() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("49-zeta-bft.rules");
-        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Written(path.clone()));
-        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Unchanged(path.clone()));
-        std::fs::write(&path, "// an older one\n").unwrap();
-        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Written(path.clone()));
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), polkit::rule());
-        assert_eq!(write_polkit_rule(&dir.path().join("none")).unwrap(), PolkitRuleFile::NoPolkit);
     }
 
     #[test]

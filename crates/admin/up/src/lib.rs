@@ -4,7 +4,6 @@
 //!   repairs that the warden authorises. [`server`] is the socket through which the warden and agents query units and
 //!   request repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
-//! * `warden_watch` pages if the warden stays down, and sends the daily digest.
 //! * `banner` and `events` print the output for the operator.
 //! * If a unit fails before the committee is ready, `up` stops all units and exits, so that a port in use does not
 //!   cause a restart loop.
@@ -13,7 +12,6 @@
 pub mod act;
 mod banner;
 pub mod control;
-mod delivery;
 pub mod directory;
 pub mod events;
 pub mod parent;
@@ -22,7 +20,6 @@ pub mod pid1;
 pub mod runbook;
 pub mod server;
 mod tree;
-mod warden_watch;
 
 use directory::LockedDirectory;
 use pid1::{RestartPolicy, SupervisorError, SupervisorEvent, UnitName, UnitSpec, UnitSupervisor};
@@ -115,7 +112,6 @@ pub async fn run(
         never = events::log_events(&supervisor, &directory.paths), if verbosity == Verbosity::Events => match never {},
         result = run_committee(&supervisor, units, &directory, dir, stop, print_line) => result,
         never = control => match never {},
-        never = warden_watch::run(&supervisor, &directory.settings, dir) => match never {},
     };
 
     let drained = supervisor.drain().await;
@@ -160,8 +156,10 @@ fn unit_specs(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbos
         UnitSpec { program: program.to_owned(), args, restart, stop_order }
     };
 
-    // Units stop in rising `stop_order`: wrappers and guard posts, then agents and the fleet process, then the warden.
+    // Units stop in rising `stop_order`: wrappers and guard posts, then agents and the fleet process, then the warden
+    // and the pager.
     let mut units = vec![(UnitName::Warden, spec(&["warden"], RestartPolicy::Always, 2))];
+    units.push((UnitName::Pager, spec(&["pager"], RestartPolicy::Always, 2)));
     for persona in settings.personas.keys() {
         let agent = spec(&["agent", "--persona", persona.as_str()], RestartPolicy::Always, 1);
         units.push((UnitName::Subject(SubjectName::agent(persona)), agent));

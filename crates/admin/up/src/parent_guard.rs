@@ -1,25 +1,21 @@
-//! The parent-death guard: kills a `run` step or page command when `up` exits.
+//! The parent-death guard: kills a `run` step when `up` exits.
 //!
 //! Daemons watch `up` themselves ([`super::parent`]), but an operator's command does not. So `up` runs the command
 //! through `zeta-bft leash --parent PID -- COMMAND`, which forwards the exit status and kills the process tree if `up`
 //! exits. Otherwise the command could run past its timeout, and overlap with a repair by the next `up`.
 
 use super::parent::watch_parent;
-use super::tree;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
+use rustix::process::{WaitOptions, WaitStatus};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
 use std::pin::pin;
 use std::process::Command;
-use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use zeta_bft_backend::children::kill_descendants;
 
 /// The name of the hidden subcommand that runs this guard.
 pub(crate) const SUBCOMMAND: &str = "leash";
-/// Time limit for killing the command's processes after `up` exits. Only a process stuck in the kernel outlasts it.
-const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How a command that ran under the guard has ended.
 #[derive(Clone, Copy, Debug)]
@@ -87,22 +83,4 @@ fn reap_children(command_pid: u32) -> Option<WaitStatus> {
         }
     }
     leader_status
-}
-
-/// Kills all children, repeating as their own children are reparented to us. Returns how many survived.
-async fn kill_descendants() -> io::Result<usize> {
-    let began = zeta_bft_host::clock::now();
-    loop {
-        // No child has pid 0: this only reaps.
-        reap_children(0);
-        let children = tree::live_children(std::process::id())?;
-        if children.is_empty() || zeta_bft_host::clock::now().saturating_since(began) > KILL_TIMEOUT {
-            return Ok(children.len());
-        }
-        for child in children.into_iter().filter_map(|pid| Pid::from_raw(i32::try_from(pid).ok()?)) {
-            // Killing by pid is safe: the child is not reaped yet, so its pid cannot have been reused.
-            let _ = rustix::process::kill_process(child, Signal::KILL);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }

@@ -55,6 +55,7 @@ const WARDEN_ALLOCATOR: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_c
 pub enum UnitName {
     /// The warden is not a subject: agents do not vote on it.
     Warden,
+    Pager,
     /// A wrapper, an agent, a guard post or the fleet process.
     Subject(SubjectName),
 }
@@ -63,6 +64,7 @@ impl fmt::Display for UnitName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Warden => f.write_str("warden"),
+            Self::Pager => f.write_str("pager"),
             Self::Subject(subject) => write!(f, "{subject}"),
         }
     }
@@ -237,7 +239,7 @@ impl UnitSupervisor {
     pub fn watch(&self) -> (Vec<(SubjectName, UnitState)>, broadcast::Receiver<SupervisorEvent>) {
         let table = self.lock_table();
         let subject = |(name, unit): (&UnitName, &SupervisedUnit)| match name {
-            UnitName::Warden => None,
+            UnitName::Warden | UnitName::Pager => None,
             UnitName::Subject(subject) => Some((subject.clone(), unit.state)),
         };
         // Take the snapshot and subscribe while holding the table lock. Changes are sent under the same lock, so none

@@ -2,19 +2,17 @@
 //! [`zeta_bft_backend::process::protocol`] defines the messages.
 
 use super::pid1::{SupervisorEvent, UnitName, UnitSupervisor};
-use super::{act, delivery, runbook};
+use super::{act, runbook};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast::error::RecvError;
-use zeta_bft_backend::page::DeliveryRequest;
 use zeta_bft_backend::process::protocol::{self, LineError, OwnerReport, UnitReport, UpAnswer, UpRequest};
 use zeta_bft_backend::process::runbook::{RunbookFailure, RunbookRequest};
 use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, socket};
-use zeta_bft_paging::notice::Notice;
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,16 +59,13 @@ pub async fn serve(listener: UnixListener, server_state: ServerState) {
 
 enum ClientRequest {
     Request(UpRequest),
-    Delivery(DeliveryRequest<Notice>),
     Runbook(RunbookRequest),
 }
 
 /// Reads one JSON line, and tells the kind of request from its keys. `None` if the client has closed the connection.
 async fn read_request(reader: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<ClientRequest>, LineError> {
     let Some(line) = protocol::read_line::<serde_json::Value, _>(reader).await? else { return Ok(None) };
-    let request = if line.get("deliver").is_some() {
-        ClientRequest::Delivery(serde_json::from_value(line)?)
-    } else if line.get("runbook").is_some() {
+    let request = if line.get("runbook").is_some() {
         ClientRequest::Runbook(serde_json::from_value(line)?)
     } else {
         ClientRequest::Request(serde_json::from_value(line)?)
@@ -78,7 +73,7 @@ async fn read_request(reader: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Re
     Ok(Some(request))
 }
 
-/// Reads one request from a client and answers it. Only the warden may request actions and pages.
+/// Reads one request from a client and answers it. Only the warden may request actions.
 async fn handle_connection(
     stream: UnixStream,
     server_state: &Arc<ServerState>,
@@ -92,18 +87,6 @@ async fn handle_connection(
 
     let request = match received {
         Ok(Ok(Some(ClientRequest::Request(request)))) => request,
-        Ok(Ok(Some(ClientRequest::Delivery(request)))) => {
-            let delivered = if is_from_warden() {
-                delivery::deliver(&server_state.pid1, &server_state.dir, &request.deliver).await
-            } else {
-                Err("only the warden started by `up` may send pages".to_owned())
-            };
-            let answer = match delivered {
-                Ok(()) => UpAnswer::Done { output: String::new() },
-                Err(why) => UpAnswer::Refused { why },
-            };
-            return protocol::write_line(&mut writer, &answer).await;
-        }
         Ok(Ok(Some(ClientRequest::Runbook(request)))) => {
             let result = if is_from_warden() {
                 runbook::run_step_or_undo(&server_state.pid1, &server_state.dir, &request).await
@@ -181,7 +164,7 @@ async fn stream_changes(
                 Ok(SupervisorEvent::Unit(UnitName::Subject(subject), state)) => {
                     protocol::write_line(writer, &UpAnswer::Unit(UnitReport::new(&subject, &state))).await?;
                 }
-                Ok(SupervisorEvent::Unit(UnitName::Warden, _)) => {}
+                Ok(SupervisorEvent::Unit(UnitName::Warden | UnitName::Pager, _)) => {}
                 Ok(SupervisorEvent::Stopping) => protocol::write_line(writer, &UpAnswer::Stopping).await?,
                 Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return Ok(()),

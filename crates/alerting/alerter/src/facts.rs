@@ -1,7 +1,6 @@
 //! The alerter's input.
 
 use super::notice::Topic;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Timing;
@@ -48,7 +47,7 @@ pub struct NodeFacts {
 }
 
 /// What depends on which file system. Each is named by its mount point, like the key of `disk_full`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct DiskDependencies {
     pub journal: Option<String>,
     /// The file systems whose lack of space makes the kubelet evict pods.
@@ -80,8 +79,8 @@ pub struct ListedProblem {
     pub is_normal_at_start: bool,
 }
 
-/// The hash of an error line. The warden is not allowed to read the line itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The hash of an error line. The line itself is never stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorDigest {
     pub digest: u64,
     /// When the read began, in nanoseconds of `CLOCK_BOOTTIME`.

@@ -333,7 +333,9 @@ impl AlertGroup {
         if subject.is_none() {
             self.since = Some(self.began());
         }
-        self.first_paged_start_ms.get_or_insert(span.start_ms());
+        // The earlier outages of a series may have had a page of their own.
+        let was_resolved = self.recent_resolutions.0.last().is_some_and(|last| last.at.unix_ms > span.start_ms());
+        self.first_paged_start_ms.get_or_insert(if was_resolved { span.since_ms } else { span.start_ms() });
         Some(DuePage { topic, trigger, severity, span, has_other_cause, needs_person: condition.needs_person })
     }
 

@@ -37,6 +37,7 @@ pub use notice::{DuePage, Notice, PageTrigger, Topic};
 
 use group::{AlertGroup, GroupKey};
 use group_input::GroupInput;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use time::Moment;
 use zeta_bft_outages::ClockReading;
@@ -57,9 +58,27 @@ impl Alerter {
 
     /// Returns the notices that are due. Call it every few seconds.
     pub fn step(&mut self, now: ClockReading, facts: AlerterFacts<'_>) -> Vec<Notice> {
+        self.step_groups(now, facts, |_| true)
+    }
+
+    /// Returns the notices about one problem, when nothing else is known. All other alerts stay as they are.
+    pub fn step_alone(&mut self, now: ClockReading, problem: ListedProblem) -> Vec<Notice> {
+        let key = GroupKey::Problem(problem.topic.clone());
+        let node = NodeFacts { listed_problems: vec![problem], is_starting: true, ..NodeFacts::default() };
+        let facts = AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &node };
+        self.step_groups(now, facts, |other| *other == key)
+    }
+
+    fn step_groups(
+        &mut self,
+        now: ClockReading,
+        facts: AlerterFacts<'_>,
+        is_wanted: impl Fn(&GroupKey) -> bool,
+    ) -> Vec<Notice> {
         let now = Moment::from(now);
         let context = conditions::StepContext { now, started: self.started, settings: &self.settings, facts };
         let mut inputs = group_input::prepare_group_inputs(context, &self.groups);
+        inputs.retain(|input| is_wanted(&input.key));
         inputs.sort_by_key(inhibition::step_order);
         inhibition::give_causes_head_start(context, &mut inputs, &self.groups);
 
@@ -100,11 +119,21 @@ impl Alerter {
 }
 
 /// What the alerter remembers across restarts. Times are Unix milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageState {
     /// Each subject whose outage has an open page, with the start that its first page gave.
     pub open_outages: BTreeMap<String, u64>,
     /// The start of each problem that is no subject's outage. One that is over is left out, so that its return gets a
     /// new start.
+    #[serde(serialize_with = "serialize_pairs", deserialize_with = "deserialize_pairs")]
     pub problem_starts: BTreeMap<Topic, u64>,
+}
+
+/// JSON has only strings as keys.
+fn serialize_pairs<S: Serializer>(map: &BTreeMap<Topic, u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(map)
+}
+
+fn deserialize_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<Topic, u64>, D::Error> {
+    Vec::deserialize(deserializer).map(BTreeMap::from_iter)
 }

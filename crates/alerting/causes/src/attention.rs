@@ -3,6 +3,7 @@
 use zeta_bft_core::protocol::evidence::closed_set;
 
 closed_set!(
+    #[derive(serde::Serialize, serde::Deserialize)]
     Attention {
         NotNeeded = "none",
         /// A repair is under way.

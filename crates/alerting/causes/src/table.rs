@@ -53,7 +53,8 @@ macro_rules! causes {
 causes! {
     NotSetUp = "not_set_up" => NO_PAGE;
     NoAccess = "no_access" => NO_PAGE;
-    WardenDown = "warden_down" => critical(seconds(90));
+    WardenDown = "warden_down" => critical(AT_ONCE);
+    PagerDown = "pager_down" => NO_PAGE;
     /// A file system that zeta-bft or a persona writes to is full. A notice says what is filling one.
     Disk = "disk_full" => critical(seconds(10)).unless_notice();
     Journal = "journal" => critical(AT_ONCE).until(Warden).listed_as("node");

@@ -11,6 +11,7 @@ use crate::selection;
 use crate::settings::DiagnosisSettings;
 use crate::store;
 use crate::summary::DiagnosisSummary;
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,30 +21,27 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::rate::LogThrottle;
-use zeta_bft_paging::pager::{PageChange, Pager};
+use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::overview::NodeOverview;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub enum CoordinatorInput {
-    Page(PageChange),
+    /// A page, or a repeat of one, has been queued.
+    PageRaised(Topic),
+    /// All pages but these are resolved.
+    PagesOpen(BTreeSet<Topic>),
     /// A report from the process `pid`, which must be the agent of a persona that was asked.
-    Report {
-        pid: u32,
-        id: u64,
-        progress: InquiryProgress,
-    },
+    Report { pid: u32, id: u64, progress: InquiryProgress },
     /// The operator's own question. The reply is its id.
-    Start {
-        subject: String,
-        reply: oneshot::Sender<Result<u64, InquiryRefusal>>,
-    },
+    Start { subject: String, reply: oneshot::Sender<Result<u64, InquiryRefusal>> },
 }
 
 pub struct DiagnosisCoordinator {
     pub paths: Paths,
     pub settings: DiagnosisSettings,
-    pub pager: Pager,
+    /// The diagnosis of each open page, for the pager.
+    pub answers: watch::Sender<Vec<(Topic, Option<String>)>>,
     pub inputs: mpsc::UnboundedReceiver<CoordinatorInput>,
 }
 
@@ -101,19 +99,20 @@ impl DiagnosisCoordinator {
     /// If a new fault has no answers, the previous fault's diagnosis is removed from the page.
     fn update_pages(&self, ledger: &InquiryLedger) {
         let explains_open_page = |inquiry: &&Inquiry| inquiry.fingerprint.is_some() && !inquiry.pages.is_empty();
+        let mut answers = Vec::new();
         for inquiry in ledger.inquiries().iter().filter(explains_open_page) {
-            self.pager.set_diagnosis(inquiry.pages.clone(), DiagnosisSummary::new(inquiry).page_text());
+            let text = DiagnosisSummary::new(inquiry).page_text();
+            answers.extend(inquiry.pages.iter().map(|page| (page.clone(), text.clone())));
         }
+        self.answers.send_replace(answers);
     }
 }
 
 /// Applies `input`, if there is one, to the ledger, and then advances all inquiries.
 fn apply_input(ledger: &mut InquiryLedger, input: Option<CoordinatorInput>, context: LedgerContext<'_>) {
     match input {
-        Some(CoordinatorInput::Page(PageChange::Raised(page))) => ledger.on_page_raised(page, context),
-        Some(CoordinatorInput::Page(PageChange::StillOpen(open))) => {
-            ledger.retain_open_pages(|page| open.contains(page), context.now_ms)
-        }
+        Some(CoordinatorInput::PageRaised(page)) => ledger.on_page_raised(page, context),
+        Some(CoordinatorInput::PagesOpen(open)) => ledger.retain_open_pages(|page| open.contains(page), context.now_ms),
         Some(CoordinatorInput::Report { pid, id, progress }) => {
             // The sender's pid shows which persona's agent reports.
             let agent_pid = |persona| selection::find_subject(context.node, SubjectName::agent(persona).as_str())?.pid;

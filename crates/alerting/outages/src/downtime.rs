@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A fault that returns after this long begins a new series.
-const MAX_GAP: Duration = Duration::from_mins(10);
+pub(crate) const MAX_GAP: Duration = Duration::from_mins(10);
 /// How long an ended outage is still offered to readers. Its page can stay open for that long.
 const RECENT_MS: u64 = 2 * 3_600_000;
 

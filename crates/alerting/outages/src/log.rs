@@ -3,12 +3,12 @@
 //! * An outage is recorded once a [bad spell](crate::spells) counts as one, and starts with that spell.
 //! * The outage ends when the subject first works, is held or is stopped. A job works only after a good run.
 //! * A failure continues the last outage if the core has not confirmed the recovery, if the subject has not worked since
-//!   it was held or a repair stopped it, or if the outage has outlasted a restart of the warden.
+//!   it was held, briefly stopped or stopped by a repair, or if the outage has outlasted a restart of the warden.
 //! * Time in which the warden did not run or could not see is neither up nor down.
 
 mod repairs;
 
-use super::downtime::{Downtime, Downtimes};
+use super::downtime::{Downtime, Downtimes, MAX_GAP};
 use super::record::{
     OutageEnd, OutageEndReason, OutageRecord, RENEWAL_MS, RecordedCause, RecordedOutage, SubjectHistory, UptimeState,
 };
@@ -287,7 +287,11 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     end_outage(subject, OutageEnd { at_ms: now_ms, by: end_reason });
     subject.is_in_outage &= match end_reason {
         OutageEndReason::Recovery => facts.outage.is_some(),
-        _ if matches!(facts.health, SubjectHealth::Stopped { .. }) => facts.next_action != NextAction::Nothing,
+        _ if matches!(facts.health, SubjectHealth::Stopped { .. }) => {
+            // A shutdown stops every subject, and a person may stop one to try a fix.
+            facts.next_action != NextAction::Nothing
+                || Duration::from_millis(now_ms.saturating_sub(subject.since_ms)) < MAX_GAP
+        }
         _ => true,
     };
 }

@@ -32,8 +32,10 @@ pub fn trim_record(record: &mut OutageRecord) {
         subject.repairs.drain(..subject.repairs.len().saturating_sub(MAX_REPAIRS));
     }
 
-    let last_seen_ms =
-        |subject: &SubjectHistory| if subject.state == UptimeState::Unseen { subject.since_ms } else { u64::MAX };
+    let last_seen_ms = |subject: &SubjectHistory| match subject.state {
+        UptimeState::Unseen => subject.repairs.last().map_or(0, |repair| repair.at_ms).max(subject.since_ms),
+        _ => u64::MAX,
+    };
     let mut subjects: Vec<_> = std::mem::take(&mut record.subjects).into_iter().collect();
     subjects.retain(|(_, subject)| subject.is_in_outage || last_seen_ms(subject) >= oldest_ms);
     subjects.sort_by_key(|(_, subject)| Reverse(last_seen_ms(subject)));

@@ -573,8 +573,8 @@ fn the_largest_record_fits_its_size_limit() {
         ..SubjectHistory::default()
     };
 
-    let mut record = OutageRecord::default();
-    record.subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
+    let subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
+    let mut record = OutageRecord { subjects, ..OutageRecord::default() };
     let boot = Boot { id: "f".repeat(32), at_ms: START_MS, last_seen_ms: Some(START_MS), ..Boot::default() };
     record.boots = vec![boot; 2 * MAX_BOOTS];
     retention::trim_record(&mut record);

@@ -1,12 +1,10 @@
-//! Decides when the daily digest is sent. This runs beside the [check of the warden](crate::pager::outside), so no page
-//! waits behind a digest. Its text is written at delivery.
+//! Decides when the daily digest is sent. Its text is written at delivery.
 //!
 //! * A digest is due once the configured time of day has come since the last one. Several missed digests become one,
 //!   which covers the whole period.
 //! * The first is sent at the next such time after the node got a destination for it.
 //! * A destination that fails is tried again after each of [`RETRY_WAITS`].
 
-use crate::courier::Courier;
 use crate::destination::Destination;
 use crate::notice::{DeliveryError, Notice, RetryAdvice};
 use crate::saved_state::SavedState;
@@ -26,7 +24,7 @@ const MINUTE_MS: u64 = 60_000;
 pub const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// In minutes.
 const RETRY_WAITS: [u64; 4] = [1, 10, 60, 240];
-/// The time for one attempt. The next check of the warden is due after a minute, and waits for it.
+/// The time for one attempt.
 pub const ATTEMPT_LIMIT: Duration = Duration::from_secs(45);
 /// How long after a boot the digest waits for the clock, the network and the subjects.
 const BOOT_WAIT: Duration = Duration::from_mins(3);
@@ -125,21 +123,20 @@ impl DigestSchedule {
         Self { state: saved.read_runtime_copy().or_else(|| saved.read_durable_copy()).unwrap_or_default(), saved }
     }
 
-    /// Whether [`Self::send_due`] has anything to do.
-    pub fn is_due(&self, settings: &PageSettings) -> bool {
-        self.due_changes(settings).is_some()
-    }
-
     /// Makes one attempt at each destination whose digest is due.
-    pub async fn send_due(&mut self, settings: &PageSettings, courier: &Courier) {
+    pub async fn send_due<F>(&mut self, settings: &PageSettings, deliver: impl Fn(Notice) -> F)
+    where
+        F: Future<Output = Result<(), DeliveryError>> + Send + 'static,
+    {
         let Some((state, notices)) = self.due_changes(settings) else { return };
         self.state = state;
         self.saved.write(&self.state);
 
         let mut attempts = JoinSet::new();
         for notice in notices {
-            let courier = courier.clone();
-            attempts.spawn(async move { (notice.destination, courier.deliver(notice).await) });
+            let destination = notice.destination;
+            let attempt = deliver(notice);
+            attempts.spawn(async move { (destination, attempt.await) });
         }
 
         while let Some(Ok((destination, result))) = attempts.join_next().await {

@@ -1,12 +1,10 @@
-//! Paging: the `[page]` table, the warden's queue of pages, and the requests that deliver them.
+//! Paging: the `[page]` table, the queue of pages, and the requests that deliver them.
 //!
-//! [`pager`] runs inside the warden, which has no network. It hands each [`notice`] to a `zeta-bft page` process. Only
-//! that process runs [`send`], which reads the secrets and opens the connections.
+//! The pager daemon uses all of it. The warden uses only the [`link`], and never reads a secret or opens a connection.
 
-pub mod courier;
 pub mod destination;
 pub mod digest;
-pub mod error_digests;
+pub mod link;
 pub mod notice;
 pub mod pager;
 mod saved_state;

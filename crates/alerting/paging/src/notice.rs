@@ -1,8 +1,4 @@
 //! A notice is one message to one destination: either a page, or the news that the page's cause has ended.
-//!
-//! The warden has no network, so it hands each notice to a `zeta-bft page` process. Under systemd that is
-//! `zeta-bft-page@NUMBER.service`, which reads the notice from one file and writes any error to another. Under `up`,
-//! the process is a child of `up` and uses no files.
 
 mod wording;
 
@@ -13,7 +9,6 @@ use zeta_bft_causes::{Cause, PageSeverity};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::{PageField, PageText};
-use zeta_bft_untrusted as untrusted;
 
 pub use zeta_bft_alerter::Topic;
 pub use zeta_bft_status::page_text::SEPARATOR;
@@ -25,7 +20,7 @@ pub struct Notice {
     pub id: u64,
     pub destination: Destination,
     pub topic: Topic,
-    /// The headline while the notice is queued. `zeta-bft page` replaces it with the whole page.
+    /// The headline while the notice is queued. At delivery, the whole page replaces it.
     pub text: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<PageField>,
@@ -79,14 +74,29 @@ pub struct Notice {
     pub is_turned_off: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NoticeKind {
+    Page,
+    Reminder,
+    Resolved,
+}
+
 impl Notice {
+    pub const fn kind(&self) -> NoticeKind {
+        match self.ended_ms {
+            Some(_) => NoticeKind::Resolved,
+            None if self.is_reminder && self.over_ms.is_none() => NoticeKind::Reminder,
+            None => NoticeKind::Page,
+        }
+    }
+
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
     pub fn one_off(destination: Destination, cause: Cause, text: &str, now_ms: u64) -> Self {
         PageMessage::new(Topic::for_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
     /// Creates the notice for a daily digest that covers the time since `from_ms`. Its text is written at delivery.
-    pub(crate) fn for_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
+    pub fn for_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
         Self { started_ms: from_ms, ..Self::one_off(destination, Cause::Digest, "", now_ms) }
     }
 
@@ -116,10 +126,6 @@ impl Notice {
             Some(diagnosis) => format!("{}{SEPARATOR}{diagnosis}", self.text),
             None => self.text.clone(),
         }
-    }
-
-    pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a notice has a JSON form")
     }
 }
 
@@ -223,20 +229,21 @@ pub struct Ack {
 }
 
 /// The name of a page in a suggested command, such as `zeta-bft ack NAME`. It needs no shell quoting.
-pub(crate) fn short_name(topic: &Topic) -> &str {
-    let is_plain = |reason: &str| {
-        !reason.starts_with('-')
-            && reason.chars().all(|character| character.is_ascii_alphanumeric() || "/._-".contains(character))
-    };
+pub fn short_name(topic: &Topic) -> &str {
     match (&topic.subject, &topic.reason) {
         (Some(subject), _) => subject,
-        (None, Some(reason)) if is_plain(reason) => reason,
+        (None, Some(reason)) if is_plain_word(reason) => reason,
         (None, _) => topic.cause.as_str(),
     }
 }
 
+pub(crate) fn is_plain_word(word: &str) -> bool {
+    !word.starts_with('-')
+        && word.chars().all(|character| character.is_ascii_alphanumeric() || "/._-".contains(character))
+}
+
 /// How to retry a failed delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetryAdvice {
     Soon,
     /// Retry after this pause, which the destination asked for.
@@ -245,42 +252,18 @@ pub enum RetryAdvice {
     Rejected,
 }
 
+impl RetryAdvice {
+    /// The pause that a destination has asked for, up to an hour.
+    pub fn after(pause: Duration) -> Self {
+        Self::After(pause.min(Duration::from_hours(1)))
+    }
+}
+
 /// Why a delivery failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryError {
     pub reason: String,
     pub retry: RetryAdvice,
-}
-
-impl DeliveryError {
-    /// Upper limit on the retry delay that a destination requests, in seconds.
-    const MAX_PAUSE_SECONDS: u64 = 3600;
-
-    /// Encodes the failure for the warden: the reason, prefixed with `[rejected]` or `[retry-after SECONDS]` if either
-    /// applies.
-    pub fn to_line(&self) -> String {
-        match self.retry {
-            RetryAdvice::Soon => self.reason.clone(),
-            RetryAdvice::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.reason),
-            RetryAdvice::Rejected => format!("[rejected] {}", self.reason),
-        }
-    }
-
-    /// Decodes [`Self::to_line`]. A line without a valid prefix is a failure that is retried soon.
-    pub fn from_line(line: &str) -> Self {
-        let (retry, why) = Self::split_retry_prefix(line).unwrap_or((RetryAdvice::Soon, line));
-        Self { reason: untrusted::safe_line(why), retry }
-    }
-
-    fn split_retry_prefix(line: &str) -> Option<(RetryAdvice, &str)> {
-        let (tag, why) = line.strip_prefix('[')?.split_once("] ")?;
-        if tag == "rejected" {
-            return Some((RetryAdvice::Rejected, why));
-        }
-
-        let seconds: u64 = tag.strip_prefix("retry-after ")?.parse().ok()?;
-        Some((RetryAdvice::After(Duration::from_secs(seconds.min(Self::MAX_PAUSE_SECONDS))), why))
-    }
 }
 
 impl<T: Into<String>> From<T> for DeliveryError {

@@ -1,4 +1,4 @@
-//! State that passes from one run of `zeta-bft page warden` to the next.
+//! Small state that passes from one run of the pager to the next.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,11 +8,15 @@ use zeta_bft_host::stored::StoredFile;
 
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
 
+/// The pager's directory. It is outside the node's state directory, because losing that is one reason to page.
+pub(crate) fn state_directory(paths: &Paths) -> &Path {
+    paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref())
+}
+
 /// Two copies of one state. Either is enough until a reboot, so a full disk only costs a warning.
 pub(crate) struct SavedState<T> {
     /// `None` under `up`, which keeps the state in memory.
     runtime: Option<StoredFile<T>>,
-    /// Survives a reboot. It is outside the state directory, because losing that directory is one reason to page.
     durable: StoredFile<T>,
 }
 
@@ -23,7 +27,7 @@ impl<T: Serialize + DeserializeOwned> SavedState<T> {
         Self {
             runtime: (ServiceManager::for_paths(paths) == ServiceManager::Systemd)
                 .then(|| file(&paths.run().join("page"))),
-            durable: file(paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref())),
+            durable: file(state_directory(paths)),
         }
     }
 

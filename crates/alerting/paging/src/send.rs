@@ -1,28 +1,30 @@
-//! Sends a notice (a page, or the news that one is resolved) to its destination. This runs only in `zeta-bft page`.
+//! Sends a notice (a page, or the news that one is resolved) to its destination. Only the pager runs this.
 //!
 //! Errors reach logs and `zeta-bft status`, so they never contain a token, a URL's path, a secret URL's host or a
 //! response body.
 
 mod client;
-mod command;
+pub mod command;
 mod secret;
 mod services;
 #[cfg(test)]
 mod tests;
 
+pub use secret::Secrets;
 pub use services::{PageOrigin, alertmanager_body, digest_fits, pagerduty_event};
 
 use crate::destination::Destination;
 use crate::notice::{DeliveryError, Notice};
 use crate::settings::{DestinationAddress, PageSettings};
 use crate::url::Url;
-use secret::{SecretFile, read_secret};
+use secret::SecretFile;
 use zeta_bft_host::paths::Paths;
 
 /// Makes one attempt at delivering `notice`.
 pub async fn deliver(
     paths: &Paths,
     settings: &PageSettings,
+    secrets: &Secrets,
     origin: PageOrigin<'_>,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
@@ -32,11 +34,12 @@ pub async fn deliver(
         // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
         Destination::Program if notice.ended_ms.is_some() && !settings.runs_command_when_resolved => Ok(()),
         Destination::Program => {
-            command::run(settings.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await
+            let token = secrets.bytes(&SecretFile::new(paths, Destination::Program, "token"))?;
+            command::run(paths, settings.command.as_ref().ok_or_else(missing)?, token, origin, notice).await
         }
         other => {
-            deliver_over_http(paths, settings, origin, settings.addresses.get(&other).ok_or_else(missing)?, notice)
-                .await
+            let address = settings.addresses.get(&other).ok_or_else(missing)?;
+            deliver_over_http(paths, settings, secrets, origin, address, notice).await
         }
     }
 }
@@ -46,6 +49,7 @@ pub async fn deliver(
 async fn deliver_over_http(
     paths: &Paths,
     settings: &PageSettings,
+    secrets: &Secrets,
     origin: PageOrigin<'_>,
     address: &DestinationAddress,
     notice: &Notice,
@@ -56,13 +60,13 @@ async fn deliver_over_http(
         DestinationAddress::Secret { line, lines } => {
             let file = secret("url");
             let shown_url = format!("the URL in {}", file.source.display());
-            let urls = read_secret(&file, *lines)?;
+            let urls = secrets.lines(&file, *lines)?;
             let text = urls.get(*line).ok_or_else(|| format!("{} is missing or empty", file.source.display()))?;
             (Url::parse(text).map_err(|problem| format!("{shown_url} {problem}"))?, shown_url)
         }
     };
 
-    let token = if notice.destination.takes_token() { read_secret(&secret("token"), 1)?.pop() } else { None };
+    let token = if notice.destination.takes_token() { secrets.lines(&secret("token"), 1)?.pop() } else { None };
     let request =
         services::build_request(origin, notice, url, token).map_err(|problem| format!("{shown_url} {problem}"))?;
 

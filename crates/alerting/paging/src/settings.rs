@@ -6,14 +6,12 @@ mod fragment;
 pub use checks::{from_table, parse_digest_time};
 pub use fragment::PageFragment;
 
-use crate::courier::PageRoutes;
 use crate::destination::Destination;
 use crate::url::Url;
 use jiff::civil::Time;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_backend::page::CommandSettings;
 
 /// The value in `node.toml` that means "read this URL from its secret file".
 pub(crate) const SECRET: &str = "secret";
@@ -57,29 +55,38 @@ impl PageSettings {
         self.destinations().into_iter().filter(takes_digest).collect()
     }
 
-    /// The part of these settings that the warden needs. It has no address or command.
     pub fn routes(&self) -> PageRoutes {
         let all = self.destinations();
         let resolving =
             all.iter().copied().filter(|to| *to != Destination::Program || self.runs_command_when_resolved).collect();
-        let digest = self.digest_destinations();
-        PageRoutes {
-            all,
-            resolving,
-            digest,
-            heartbeat_interval: self.heartbeat_interval,
-            has_severities: self.has_severities,
-        }
+        PageRoutes { all, resolving, has_severities: self.has_severities }
     }
 }
 
 #[derive(Clone, Debug)]
 pub enum DestinationAddress {
     Public(Url),
-    /// The URL is on line `line` (from 0) of a secret file that holds `lines` URLs. The file is read at each
-    /// delivery.
+    /// The URL is on line `line` (from 0) of a secret file that holds `lines` URLs. The file is read at each delivery.
     Secret {
         line: usize,
         lines: usize,
     },
+}
+
+/// Which destinations get which notices.
+#[derive(Clone, Debug, Default)]
+pub struct PageRoutes {
+    pub all: Vec<Destination>,
+    /// The destinations that are also notified when the cause of a page has ended.
+    pub resolving: Vec<Destination>,
+    /// Whether pages have the severity of their cause. Otherwise all are critical.
+    pub has_severities: bool,
+}
+
+/// A command with its time limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandSettings {
+    /// The program and its arguments. No shell is involved.
+    pub argv: Vec<String>,
+    pub limit: Duration,
 }

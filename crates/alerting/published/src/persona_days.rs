@@ -1,7 +1,7 @@
 //! What each persona did on one wrapper, by the hour, for the daily digest. It is in `day.json` beside the wrapper's
 //! socket.
 //!
-//! Only the page unit's user and root can read another user's file. The wrapper's user can write it, so both the writer
+//! Only the pager's user and root can read another user's file. The wrapper's user can write it, so both the writer
 //! and the reader mask its text.
 
 use serde::{Deserialize, Serialize};

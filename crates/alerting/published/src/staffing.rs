@@ -1,11 +1,11 @@
 //! Counts a node's guard posts (the services that schedule ticks). A post is *staffed* if it has a working persona. The
-//! posts publish this data, and the warden pages if too few are staffed.
+//! posts publish this data, and the node pages if too few are staffed.
 
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// The minimum number of guard posts on a node. The warden pages if fewer posts than this have a working persona, or if
+/// The minimum number of guard posts on a node. The node pages if fewer posts than this have a working persona, or if
 /// those posts use fewer vendors than this.
 pub const MIN_POSTS: u32 = 3;
 /// Maximum number of guard posts on a node. Each post is a systemd unit, and the Debian package ships this many unit

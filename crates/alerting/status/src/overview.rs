@@ -6,6 +6,9 @@ use super::OverallStatus;
 use super::health::Health;
 use super::problems::{self, Problem, Severity};
 use super::results::LastResults;
+use data_encoding::BASE64;
+use prost::Message as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
@@ -13,14 +16,20 @@ use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, Quor
 use zeta_bft_published::own_text;
 
 /// A node's status as the warden shows it: the view of the committee, the problem list, the headline and the counts.
-#[derive(Clone, Debug, Default)]
+///
+/// Its JSON form is for the pager, and has only the view and the problems.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeOverview {
     /// The view without its `problem_list`, which the other fields hold.
+    #[serde(serialize_with = "serialize_view", deserialize_with = "deserialize_view")]
     pub view: QuorumView,
     /// The node's problems, most important first.
     pub problems: Vec<Problem>,
+    #[serde(skip)]
     pub results: LastResults,
+    #[serde(skip)]
     pub headline: Headline,
+    #[serde(skip)]
     pub counts: Counts,
 }
 
@@ -163,6 +172,16 @@ impl NodeOverview {
     pub fn from_grpc_response(response: tonic::Response<QuorumView>) -> Self {
         Self::decode(response.into_inner())
     }
+}
+
+/// A view's own JSON form leaves some fields out, so this is its protobuf encoding.
+fn serialize_view<S: Serializer>(view: &QuorumView, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&BASE64.encode(&view.encode_to_vec()))
+}
+
+fn deserialize_view<'de, D: Deserializer<'de>>(deserializer: D) -> Result<QuorumView, D::Error> {
+    let bytes = BASE64.decode(String::deserialize(deserializer)?.as_bytes()).map_err(de::Error::custom)?;
+    QuorumView::decode(&bytes[..]).map_err(de::Error::custom)
 }
 
 /// The lines that a problem adds to a view's plain-text `notes`.

@@ -5,9 +5,12 @@ mod delivered;
 mod lines;
 mod markup;
 mod queued;
+mod quote;
 mod steps;
+mod storm;
 
 pub use lines::{HeadlineParts, PageLayout};
+pub use storm::JoinedPage;
 
 use crate::outage::OutageHeadline;
 use crate::problems::Problem;

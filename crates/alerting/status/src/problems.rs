@@ -73,7 +73,7 @@ pub struct SurveyedNode {
 
 closed_set!(
     /// How serious a problem is. The variants run from least to most severe.
-    #[derive(Default)]
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
     Severity {
         /// The problem is listed, but the node still counts as healthy.
         Notice = "notice",
@@ -86,7 +86,7 @@ closed_set!(
 );
 
 /// One entry of the node's problem list: what is wrong, how serious that is, and what to do.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Problem {
     pub cause: Cause,
     pub severity: Severity,

@@ -32,7 +32,7 @@ const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it."
 const REPAIR_OVERDUE_AFTER: Duration = Duration::from_mins(5);
 
 /// What zeta-bft will do about a subject's fault, and what the operator can do, in words.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RepairProspect {
     pub(crate) explanation: Option<FaultExplanation>,
     /// The next repair and its time, or why there is none.
@@ -44,7 +44,7 @@ pub struct RepairProspect {
 }
 
 /// What is wrong, if the warden knows that better than the agents.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct FaultExplanation {
     /// Words that follow the subject's name.
     pub(crate) text: String,

@@ -265,7 +265,7 @@ impl TrackerState {
 
             let subject = if problem.cause.is_health_or_repair() { problem.subject.as_deref() } else { None };
             if let Some(OutageSpan { since_ms, earlier_spells: earlier, .. }) =
-                subject.and_then(|name| self.outage_span(name))
+                subject.filter(|_| problem.cause != Cause::Stopped).and_then(|name| self.outage_span(name))
             {
                 return Problem { since_ms: Some(since_ms), earlier_spells: earlier, ..problem };
             }

@@ -15,10 +15,13 @@
 use crate::agreement;
 use crate::problems::{Problem, Severity};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_alerter::Topic;
 use zeta_bft_causes::{Cause, Reporter};
 use zeta_bft_core::protocol::forecast::{RestartForecast, TrialRestart};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
+use zeta_bft_core::wire::v1::QuorumView;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::sentence::Sentence;
 use zeta_bft_published::warnings::{PublishedWarnings, Warning};
@@ -197,6 +200,33 @@ impl WarningReports {
         };
         self.quorum_finds(|file| has_checked(file) && !lists(file)) && !self.quorum_finds(lists)
     }
+}
+
+/// Whether a quorum of agents has checked for a page's warning without finding it. True for any other page. `reports`
+/// are the agents' warnings by subject, once they are read.
+pub fn is_ruled_out(topic: &Topic, view: &QuorumView, reports: Option<&BTreeMap<String, WarningReports>>) -> bool {
+    let cause = topic.cause;
+    if cause.is_from_node_watch() {
+        let Some(node_reports) = reports.and_then(|by_subject| by_subject.get(WarningReports::NODE)) else {
+            return false;
+        };
+        return match &topic.reason {
+            Some(key) => node_reports.has_warning_ended(cause, key),
+            None => node_reports.have_all_warnings_ended(cause),
+        };
+    }
+
+    if !cause.is_subject_warning() {
+        return true;
+    }
+    let Some(key) = &topic.reason else { return true };
+    let Some(reports) = reports else { return false };
+
+    let sources = view.subjects.iter().filter(|subject| match &topic.subject {
+        Some(name) => subject.name == *name,
+        None => cause.is_k3s_warning() && subject.kind == KindName::K3s,
+    });
+    sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_warning_ended(cause, key))
 }
 
 #[cfg(test)]

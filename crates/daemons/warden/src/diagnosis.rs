@@ -4,6 +4,7 @@ use super::inspect_socket::Committee;
 use super::mailbox::{Mailbox, WardenStopping};
 use super::runbooks::AllowedCallers;
 use super::settings::WardenSettings;
+use crate::pager_link::Pager;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tonic::service::Routes;
@@ -12,7 +13,6 @@ use zeta_bft_diagnosis::coordinator::{CoordinatorInput, DiagnosisCoordinator};
 use zeta_bft_net::diagnosis_v1 as v1;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_server::{DiagnosisService, DiagnosisServiceServer};
 use zeta_bft_net::grpc::server::calling_process;
-use zeta_bft_paging::pager::Pager;
 
 pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAME as NAME;
 
@@ -37,7 +37,8 @@ pub(super) fn start_coordinator(
         async move { mailbox.look(move |snapshot| committee.overview(snapshot, &tracker, None)).await.ok() }
     };
     tasks.spawn(
-        DiagnosisCoordinator { paths: settings.paths.clone(), settings: diagnosis, pager, inputs }.run(fetch_overview),
+        DiagnosisCoordinator { paths: settings.paths.clone(), settings: diagnosis, answers: pager.diagnoses, inputs }
+            .run(fetch_overview),
     );
     sender
 }

@@ -12,6 +12,7 @@ use super::outages::OutageKeeper;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
+use crate::pager_link::Pager;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::RefusedProcesses;
 use zeta_bft_net::http::DaemonHealth;
 use zeta_bft_outages::ClockReading;
-use zeta_bft_paging::pager::{NodeSurvey, Pager};
+use zeta_bft_paging::link::NodeSurvey;
 use zeta_bft_status as inspect;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::receipts::Receipts;
@@ -601,12 +602,14 @@ impl<B: Backend> Engine<B> {
         }
 
         let tracker = &self.parts.tracker;
-        self.parts.pager.set_survey(NodeSurvey {
+        self.parts.pager.offer_survey(NodeSurvey {
             facts,
             downtimes,
             overview,
             is_complete: tracker.has_surveyed(),
             disks: tracker.disks(),
+            unavailable_reason: self.core.unavailable_reason().map(str::to_owned),
+            ..NodeSurvey::default()
         });
     }
 }

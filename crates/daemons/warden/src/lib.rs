@@ -32,7 +32,7 @@ mod open_journal;
 pub mod operator_socket;
 mod outages;
 mod page_socket;
-mod paging;
+mod pager_link;
 mod runbooks;
 pub mod settings;
 pub mod subscribers;
@@ -51,6 +51,7 @@ use mailbox::Mailbox;
 use metrics::WardenMetrics;
 use open_journal::{DiskTrouble, exit_after_journal_failure, wait_for_space};
 use operator_socket::{AllowedOperators, OperatorSocket};
+use pager_link::{Pager, PagerLink};
 use settings::WardenSettings;
 use std::sync::Arc;
 use succession::SuccessionError;
@@ -73,7 +74,6 @@ use zeta_bft_journal::{Journal, JournalError};
 use zeta_bft_net::grpc::limits::unit_uids;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixServer, refused_processes, serve};
 use zeta_bft_net::http::{self, DaemonHealth, HttpError};
-use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_published::own_text::OwnTextReaders;
 use zeta_bft_status::receipts::{self, Receipts};
 use zeta_bft_status::site::LocalSetup;
@@ -140,7 +140,7 @@ pub async fn run<B: Backend>(
 
     let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
     let tracker = mailbox.tracker.clone();
-    let (pager, page_events) = Pager::new();
+    let (pager, outbox) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
         policy: Arc::clone(policy),
@@ -155,6 +155,8 @@ pub async fn run<B: Backend>(
     let agents = AgentsSocket::new(Arc::clone(&backend), Arc::clone(policy), mailbox.clone(), metrics.clone());
     let [agents, operator, inspect] =
         serve_sockets(&settings, agents, committee.clone(), &mailbox, &pager, &coordinator)?;
+    let pager_socket =
+        pager_link::listen(paths).map_err(|source| WardenError::System { what: "open the pager's socket", source })?;
 
     // Write to the journal only after all sockets are open, so that a failure to open one leaves the journal's roster
     // unchanged.
@@ -174,20 +176,22 @@ pub async fn run<B: Backend>(
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::keep_status_published(Arc::clone(&settings), mailbox.clone()));
 
-    let link = paging::PagerLink { mailbox, metrics: metrics.clone(), coordinator };
-    let paging = pager::run(
-        paging::pager_settings(&settings),
-        pager.clone(),
-        link,
-        page_events,
-        wait_for_stop(stop.subscribe()),
-    );
-    let paging = tokio::spawn(paging);
-
     let receipts = recent_receipts(&open.recovered);
     let names = StepNames::new(policy);
     let steps = receipts::ended_entries(&receipts, 0, u64::MAX, |_| true).map(|step| names.with_display_name(step));
     let (outages, outage_writers) = outages::OutageKeeper::open(paths, read_boot_id()?, policy.timing, steps);
+    // The log of outages has now read the file that this task hands over.
+    let link = PagerLink {
+        paths: paths.clone(),
+        pager: pager.clone(),
+        outbox,
+        mailbox,
+        metrics: metrics.clone(),
+        coordinator,
+        report: None,
+    };
+    let paging = tokio::spawn(link.run(pager_socket, wait_for_stop(stop.subscribe())));
+
     let parts = EngineParts {
         committee,
         backend,

@@ -11,6 +11,7 @@ use crate::timeline::Timelines;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
+use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
@@ -18,7 +19,6 @@ use zeta_bft_core::protocol::warden::{ReplyTo, Warden, WardenAnswer, WardenInput
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::QueryLimiter;
-use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
 

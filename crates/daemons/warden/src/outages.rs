@@ -202,9 +202,7 @@ mod tests {
     }
 
     fn alive_at(alive_ms: u64) -> OutageRecord {
-        let mut record = OutageRecord::default();
-        record.alive_ms = alive_ms;
-        record
+        OutageRecord { alive_ms, ..OutageRecord::default() }
     }
 
     #[test]
@@ -236,9 +234,8 @@ mod tests {
         drop(outages);
         writers.0.join_all().await;
 
-        let mut expected = OutageRecord::default();
-        expected.has_imported = true;
-        expected.boot_id = Some(BootId([1; 16]).to_string());
+        let expected =
+            OutageRecord { has_imported: true, boot_id: Some(BootId([1; 16]).to_string()), ..OutageRecord::default() };
         assert_eq!(zeta_bft_published::outages::read_published(&paths), Some(expected));
     }
 }

@@ -1,7 +1,7 @@
 //! `PageService`: the test page, acknowledgements and the list of undelivered pages.
 
-use super::mailbox::WardenStopping;
 use super::operator_socket::{AllowedOperators, checked_reason};
+use crate::pager_link::Pager;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_host::clock;
@@ -9,9 +9,9 @@ use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
+use zeta_bft_paging::link::Order;
 use zeta_bft_paging::notice::Ack;
 use zeta_bft_paging::pager::ack::{AckOrder, MAX_SECONDS};
-use zeta_bft_paging::pager::{Pager, TestKind};
 
 pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
@@ -41,15 +41,18 @@ impl PageSocket {
     /// Has the pager send a test page or digest for an operator, and returns the results.
     async fn send_test(
         &self,
-        test: TestKind,
+        test: Order,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
         self.require_operator(&request, "a test page")?;
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.pager.send_test(test, answer);
-        let results = answered.await.map_err(|_| WardenStopping)?.map_err(Status::failed_precondition)?;
+        let results =
+            self.pager.order(test).await.ok_or_else(no_pager)?.map_err(Status::failed_precondition)?.deliveries;
         Ok(Response::new(v1::TestPageResponse { results }))
     }
+}
+
+fn no_pager() -> Status {
+    Status::failed_precondition("the pager is not running or does not answer; see `zeta-bft status`")
 }
 
 /// Validates a request from the user `uid`, and builds an acknowledgement that starts now.
@@ -73,22 +76,21 @@ impl PageService for PageSocket {
 
         let order = AckOrder { names: request.names, ack };
         tracing::info!(uid, command = "ack", name = order.names.first(), until_ms, "operator command received");
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.pager.ack(order, answer);
 
-        let headlines = answered.await.map_err(|_| WardenStopping)?.map_err(Status::not_found)?;
+        let result = self.pager.order(Order::Ack(order)).await.ok_or_else(no_pager)?.map_err(Status::not_found)?;
+        let headlines = result.headlines.iter().map(|headline| zeta_bft_untrusted::safe_line(headline)).collect();
         Ok(Response::new(v1::AckResponse { headlines, until_ms }))
     }
 
     async fn test(&self, request: Request<v1::TestPageRequest>) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send_test(TestKind::Page, request).await
+        self.send_test(Order::TestPage, request).await
     }
 
     async fn test_digest(
         &self,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send_test(TestKind::Digest, request).await
+        self.send_test(Order::TestDigest, request).await
     }
 
     async fn undelivered(&self, _: Request<v1::UndeliveredRequest>) -> Result<Response<v1::UndeliveredPages>, Status> {

@@ -3,13 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_paging::courier::{Courier, PageRoutes};
 use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Problem, SurveyedNode};
@@ -17,8 +15,6 @@ use zeta_bft_status::problems::{Problem, SurveyedNode};
 pub struct WardenSettings {
     pub paths: Paths,
     pub policy: Arc<Policy>,
-    /// Whether repeated pages keep to `page_interval` instead of slowing down.
-    pub has_fixed_repeats: bool,
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,
     /// The metrics address, unless systemd passes in a socket.
@@ -27,9 +23,6 @@ pub struct WardenSettings {
     pub k3s_directories: K3sDirectories,
     pub runbooks: Vec<Runbook>,
     pub diagnosis: Option<DiagnosisSettings>,
-    /// The page destinations at startup.
-    pub routes: PageRoutes,
-    pub courier: Courier,
     pub file_readers: FileReaders,
 }
 
@@ -37,8 +30,6 @@ pub struct WardenSettings {
 pub struct FleetGateSettings {
     /// The k3s subject, whose repairs need the fleet's permission (a slot).
     pub k3s: Option<SubjectName>,
-    /// How long a repair may wait for the fleet's permission before the warden pages.
-    pub page_after: Duration,
     /// The user of the fleet process.
     pub user: &'static str,
     pub socket: PathBuf,
@@ -48,8 +39,6 @@ pub struct FleetGateSettings {
 
 /// Functions that read files, and so may block. Their results feed pages, metrics and the problem list, never a repair.
 pub struct FileReaders {
-    /// The current page destinations; `None` if the configuration cannot be loaded.
-    pub routes: fn(&Paths) -> Option<PageRoutes>,
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> StaffingSummary,
     /// The sources of problems that need a crate on which the warden does not depend.

@@ -2,6 +2,7 @@
 
 use super::settings::WardenSettings;
 use crate::metrics::WardenMetrics;
+use crate::pager_link::Pager;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,6 @@ use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
-use zeta_bft_paging::pager::Pager;
 use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, disk, executor, journal, survey};
 use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
@@ -36,6 +36,7 @@ pub(super) async fn run(
     state: JournalAndExecutorState,
 ) {
     let state = Arc::new(state);
+    let paths = settings.paths.clone();
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
     let mut calm_from = clock::now() + CALM_AFTER;
@@ -53,10 +54,12 @@ pub(super) async fn run(
             collect_problems(&settings, &node, &metrics, &state)
         });
         let surveyed = surveyed.await;
-        let problems = surveyed.unwrap_or_else(|error| {
+        let mut problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
             vec![Problem::new(Cause::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
         });
+
+        problems.extend(pager.absence_problem(&paths));
 
         let invalid = problems.iter().find(|problem| problem.cause == Cause::Configuration);
         if !was_invalid && let Some(problem) = invalid {

@@ -2,13 +2,13 @@
 //! repair.
 
 use super::settings::WardenSettings;
+use crate::pager_link::Pager;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::warnings::{self, WarningReports};
 
@@ -41,7 +41,7 @@ pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pa
         tracker.set_warnings(problems);
         tracker.set_node_warnings(node_reports.agreed_warnings());
         reports_by_subject.insert(WarningReports::NODE.to_owned(), node_reports);
-        pager.set_warnings(reports_by_subject);
+        pager.warnings.send_replace(Some(reports_by_subject));
 
         alarm.sleep_until_multiple(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL_INTERVAL }).await;
     }

@@ -28,7 +28,6 @@ pub mod loaded;
 pub mod months;
 pub mod node_watch;
 mod old_version;
-pub mod polkit;
 pub mod ports;
 pub mod probe;
 pub mod problems;

@@ -21,7 +21,7 @@ use zeta_bft_policy::never::AllowedDirectories;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
-pub use zeta_bft_backend::page::CommandSettings;
+pub use zeta_bft_paging::settings::CommandSettings;
 
 /// A node's whole configuration, merged from its files and validated.
 #[derive(Clone, Debug)]

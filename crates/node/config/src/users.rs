@@ -4,7 +4,7 @@
 //!   any user, unless its subject sets `user` or `uid`.
 //! * Names are resolved to uids once, when the configuration is loaded.
 //! * A process with the same uid as a wrapper or an agent could kill it, read its key or impersonate it. So neither may
-//!   share its uid with root, the warden, the page unit or another subject. `allow_shared_uid` lifts this rule, and the
+//!   share its uid with root, the warden, the pager or another subject. `allow_shared_uid` lifts this rule, and the
 //!   node's status then shows isolation as off.
 //! * With `--dir` everything runs as one user, and no names are resolved.
 
@@ -63,7 +63,7 @@ pub(super) fn check_separate_users(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     users: &Users,
 ) -> Result<(), ConfigError> {
-    let system_users = [("the warden", WARDEN), ("the page unit", PAGE)];
+    let system_users = [("the warden", WARDEN), ("the pager", PAGE)];
     let mut taken: BTreeMap<u32, String> =
         system_users.into_iter().filter_map(|(owner, name)| Some((users.find(name)?.uid, owner.to_owned()))).collect();
     taken.insert(0, "root".to_owned());

@@ -1,62 +1,48 @@
-//! Reads the error lines of crashed plain units and failing personas between their pages, so that the pager notices a
+//! Reads the error lines of crashed plain units and failing personas between their pages, so that the alerter notices a
 //! change of cause.
 
-use crate::{ReportAudience, client, sources};
+use crate::crash::CrashDetails;
+use crate::{ReportAudience, sources};
 use std::time::Duration;
+use zeta_bft_alerter::ErrorDigest;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
-use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_net::v1::SubjectView;
 use zeta_bft_status::health::Health;
+use zeta_bft_status::response::details::TickDetails;
 
-const READ_INTERVAL: Duration = Duration::from_secs(15);
-const TICKS_LIMIT: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(2);
 
-/// Reads the subjects' error lines at intervals for at most `period`, and returns as soon as none has an error line.
-/// Each read saves the line's digest for the warden. Only the page unit and `up` may call this.
-pub async fn run(settings: &Settings, period: Duration) {
-    if settings.page.destinations().is_empty() {
-        return;
+/// Reads the present error line of a subject whose outage began at `since_ms`. Only the pager may call this.
+pub async fn read_error_line(settings: &Settings, subject: &SubjectView, since_ms: Option<u64>) -> Option<ErrorDigest> {
+    let read_at = clock::now();
+    if may_have_crashed(subject) {
+        let crash = sources::read_crash(ReportAudience::Page { since_ms }, settings, subject, since_ms, LIMIT).await;
+        error_digest(subject, crash.as_ref(), None, read_at)
+    } else if has_generic_tick_fault(subject) {
+        error_digest(subject, None, sources::read_ticks(&settings.paths, subject, LIMIT).await.as_ref(), read_at)
+    } else {
+        None
     }
+}
 
-    let deadline = clock::now() + period;
-    let rounds = async {
-        loop {
-            let next = clock::now() + READ_INTERVAL;
-            if !read_error_lines(settings).await || next >= deadline {
-                return;
-            }
-            tokio::time::sleep(next.saturating_since(clock::now())).await;
-        }
+/// The digest of a plain unit's or a persona's error line, whose reading began at `read_at`.
+pub(crate) fn error_digest(
+    subject: &SubjectView,
+    crash: Option<&CrashDetails>,
+    ticks: Option<&TickDetails>,
+    read_at: Timestamp,
+) -> Option<ErrorDigest> {
+    let line = if subject.kind == KindName::Unit {
+        crash?.cause_line()?
+    } else {
+        ticks?.failure.as_ref()?.error_line.as_deref()?
     };
-    let _ = tokio::time::timeout(period, rounds).await;
-}
-
-/// Whether there is a crashed plain unit or a failing persona, whose error line [`run`] would read.
-pub fn has_subject_to_read(view: &QuorumView) -> bool {
-    view.subjects.iter().any(|subject| may_have_crashed(subject) || has_generic_tick_fault(subject))
-}
-
-/// Reads the error line of each crashed plain unit and each failing persona once. Returns whether any was found.
-async fn read_error_lines(settings: &Settings) -> bool {
-    let Some(overview) = client::fetch_overview(&settings.paths).await else { return false };
-
-    let mut has_found = false;
-    for subject in &overview.view.subjects {
-        let audience = ReportAudience::Page {
-            since_ms: overview.health_or_repair_problem(&subject.name).and_then(|problem| problem.since_ms),
-        };
-        if may_have_crashed(subject) {
-            let crash =
-                sources::read_crash(audience, settings, subject, audience.paged_outage_start_ms(), READ_INTERVAL).await;
-            has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());
-        } else if has_generic_tick_fault(subject) {
-            let ticks = sources::read_ticks(audience, &settings.paths, subject, TICKS_LIMIT).await;
-            has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();
-        }
-    }
-    has_found
+    Some(ErrorDigest { digest: fingerprint::from_error_line(line), read_ns: read_at.as_nanos() })
 }
 
 /// Whether a persona's ticks fail with a reason that many faults share.

@@ -1,9 +1,10 @@
 //! Asks the sources that could say something about a subject's state, and changes none of their answers.
 
 use crate::crash::CrashDetails;
-use crate::{ListedSubject, ReportAudience, findings, login, sources};
+use crate::{ListedSubject, ReportAudience, error_watch, findings, login, sources};
 use std::path::Path;
 use std::time::Duration;
+use zeta_bft_alerter::ErrorDigest;
 use zeta_bft_causes::Cause;
 use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
@@ -30,6 +31,7 @@ pub(crate) struct GatheredDetails {
     pub(crate) changes: Option<ChangeSummary>,
     pub(crate) samples: Vec<LookView>,
     pub(crate) node_facts: Vec<String>,
+    pub(crate) error_digest: Option<ErrorDigest>,
 }
 
 /// Asks the wrapper, the agents, the warden and systemd about a subject, concurrently. Skips the sources that have
@@ -93,9 +95,10 @@ pub(crate) async fn query_sources(
         sources::subject_down_since(paths, policy?, subject, limit).await
     };
 
+    let read_at = clock::now();
     let (receipts, ticks, observations, last_exit, crash, is_frozen, down_since_ms) = tokio::join!(
         receipts,
-        run_timed(limit, sources::read_ticks(audience, paths, subject, limit)),
+        run_timed(limit, sources::read_ticks(paths, subject, limit)),
         run_timed(limit, sources::fetch_observations(paths, subject, limit)),
         last_exit,
         run_timed(limit, crash),
@@ -105,6 +108,7 @@ pub(crate) async fn query_sources(
     let TimedAnswer { value: ticks, is_late: are_ticks_late } = ticks;
     let TimedAnswer { value: observations, is_late: is_an_agent_late } = observations;
     let TimedAnswer { value: crash, is_late: is_crash_late } = crash;
+    let error_digest = error_watch::error_digest(subject, crash.as_ref(), ticks.as_ref(), read_at);
 
     let samples: Vec<_> = observations.iter().map(|observation| observation.finding.clone()).collect();
     let mut finding = findings::agreed_finding(view, &samples);
@@ -165,6 +169,7 @@ pub(crate) async fn query_sources(
     }
 
     GatheredDetails {
+        error_digest,
         local_setup,
         details,
         changes,

@@ -64,6 +64,7 @@ pub struct SubjectReport {
     /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
     /// first agent in `samples`.
     pub node_facts: Vec<String>,
+    pub error_digest: Option<zeta_bft_alerter::ErrorDigest>,
 }
 
 /// One subject in the warden's answer. `view` and `problems` must be of the same moment.
@@ -98,7 +99,7 @@ impl SubjectReport {
         page: Option<PageInDelivery<'_>>,
     ) -> Self {
         let ListedSubject { view, problems, subject } = listed;
-        let GatheredDetails { local_setup, details, changes, samples, node_facts } = gathered;
+        let GatheredDetails { local_setup, details, changes, samples, node_facts, error_digest } = gathered;
         let prospect = &repair_prospect(listed, &local_setup);
 
         let situation = SubjectSituation {
@@ -112,6 +113,7 @@ impl SubjectReport {
             now_ms: clock::unix_ms(),
         };
         Self {
+            error_digest,
             node: view.node.clone(),
             response: decide_response(situation, Some(&details)),
             changes,

@@ -5,6 +5,7 @@ mod related;
 use super::{ListedSubject, ReportAudience, SubjectReport, findings, gather, sources};
 use crate::client;
 use std::time::Duration;
+use zeta_bft_alerter::ErrorDigest;
 use zeta_bft_causes::{Attention, Cause, Reporter};
 use zeta_bft_config::Settings;
 use zeta_bft_config::node_watch::mount_unit_name;
@@ -103,12 +104,24 @@ fn ended_headline(notice: &Notice, ended_ms: u64) -> String {
     }
 }
 
-/// Builds the whole page for `notice`, with its details. Each source of details gets `limit` to answer.
-pub async fn complete_page(paths: &Paths, notice: &Notice, limit: Duration) -> PageText {
-    let settings = zeta_bft_config::load(paths).ok();
+/// Builds the whole page for `notice`, with its details. Each source of details gets `limit` to answer. Also returns the
+/// digest of the error line that the page quotes.
+pub async fn complete_page(settings: &Settings, notice: &Notice, limit: Duration) -> (PageText, Option<ErrorDigest>) {
     match notice.over_ms {
-        Some(over_ms) => page_for_ended_fault(paths, settings.as_ref(), notice, over_ms, limit).await,
-        None => page_for_open_fault(paths, settings.as_ref(), notice, limit).await,
+        Some(over_ms) => (page_for_ended_fault(settings, notice, over_ms, limit).await, None),
+        None if notice.topic.cause == Cause::Test => (queued_text(notice), None),
+        None => page_for_open_fault(settings, notice, limit).await,
+    }
+}
+
+/// The page as it was queued. That text can quote an invalid configuration, so it is masked.
+pub fn queued_text(notice: &Notice) -> PageText {
+    PageText {
+        headline: mask_joined_fields(&notice.text),
+        fields: notice.fields.iter().map(|field| PageField::new(&field.label, mask_lines(&field.text))).collect(),
+        outage: notice.outage.clone(),
+        is_only_noticed: notice.is_only_noticed,
+        ..PageText::default()
     }
 }
 
@@ -119,13 +132,7 @@ fn notice_span(notice: &Notice) -> OutageSpan {
 }
 
 /// The page about a fault that ended while the page was waiting.
-async fn page_for_ended_fault(
-    paths: &Paths,
-    settings: Option<&Settings>,
-    notice: &Notice,
-    over_ms: u64,
-    limit: Duration,
-) -> PageText {
+async fn page_for_ended_fault(settings: &Settings, notice: &Notice, over_ms: u64, limit: Duration) -> PageText {
     let start_ms = notice_span(notice).start_ms();
     let mut fields = vec![
         PageField::start_time(
@@ -139,15 +146,15 @@ async fn page_for_ended_fault(
         && let Some(name) = notice.topic.subject.clone()
     {
         let subject = SubjectView { name, ..SubjectView::default() };
-        let local_setup = LocalSetup::read(paths, settings.map(|settings| &*settings.policy));
-        let receipts = sources::fetch_receipts(paths, &subject, limit).await;
+        let local_setup = LocalSetup::read(&settings.paths, Some(&settings.policy));
+        let receipts = sources::fetch_receipts(&settings.paths, &subject, limit).await;
         let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &local_setup));
         fields.extend(tried.map(|tried| PageField::new(LineLabel::Tried.as_str(), tried)));
     }
 
     fields.push(PageField::new(LineLabel::Action.as_str(), Attention::NotNeeded.text()));
 
-    let prefix = match settings.and_then(|settings| removal_reason(notice, settings)) {
+    let prefix = match removal_reason(notice, settings) {
         Some(removal) => format!("{removal}. Was:"),
         None => "ended before this page was delivered:".to_owned(),
     };
@@ -157,28 +164,17 @@ async fn page_for_ended_fault(
 
 /// The page about a fault that still lasts: the queued text, completed with the subject's report, quotes from logs, a
 /// runbook hint and related problems.
-async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
-    // The queued text can quote an invalid configuration.
-    let fields = notice.fields.iter().map(|field| PageField::new(&field.label, mask_lines(&field.text))).collect();
-    let queued = PageText {
-        headline: mask_joined_fields(&notice.text),
-        fields,
-        outage: notice.outage.clone(),
-        is_only_noticed: notice.is_only_noticed,
-        ..PageText::default()
-    };
+async fn page_for_open_fault(settings: &Settings, notice: &Notice, limit: Duration) -> (PageText, Option<ErrorDigest>) {
+    let paths = &settings.paths;
+    let queued = queued_text(notice);
     let cause = notice.topic.cause;
-    if cause == Cause::Test {
-        return queued;
-    }
-
     let (overview, report) = await_finding(paths, notice, cause, limit).await;
     let mut text = match &report {
         Some(report) => PageText::from_response(queued, &report.response, clock::unix_ms()),
         None => queued,
     };
 
-    let quotes_logs = settings.is_some_and(|settings| settings.pods.values().any(|pods| pods.quotes_logs));
+    let quotes_logs = settings.pods.values().any(|pods| pods.quotes_logs);
     if cause == Cause::Workload
         && quotes_logs
         && let Some(key) = notice.topic.reason.as_deref()
@@ -187,16 +183,14 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
         text.fields = [workload_log_fields(paths, key).await, text.fields].concat();
     }
 
-    if cause == Cause::CrashesOften
-        && let Some(settings) = settings
-    {
+    if cause == Cause::CrashesOften {
         text.fields.splice(..0, last_crash_fields(settings, &overview, notice, limit).await.unwrap_or_default());
     }
 
-    let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
+    let hint = related::runbook_hint(Some(settings), &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| PageField::new(PageField::RUNBOOK, hint)));
     text.fields.extend(related::problem_fields(&overview, &notice.topic));
-    text
+    (text, report.and_then(|report| report.error_digest))
 }
 
 /// Says how the last failed run ended, for a subject that crashes often but works now.

@@ -12,7 +12,6 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, TickState};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::systemd::sample_unit;
@@ -20,7 +19,6 @@ use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::grpc::inspector::connect_inspect_service;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
-use zeta_bft_paging::error_digests::{self, ErrorDigest};
 use zeta_bft_status::response::details::{self, TickDetails};
 use zeta_bft_untrusted as untrusted;
 
@@ -35,29 +33,17 @@ pub(super) async fn fetch_receipts(paths: &Paths, subject: &SubjectView, limit: 
     Some(answer.into_inner().receipts)
 }
 
-/// Asks a persona's wrapper about its ticks. `None` for any other subject, or if the wrapper does not answer. For a
-/// page, also saves a digest of the error line for the warden.
-pub(super) async fn read_ticks(
-    audience: ReportAudience,
-    paths: &Paths,
-    subject: &SubjectView,
-    limit: Duration,
-) -> Option<TickDetails> {
+/// Asks a persona's wrapper about its ticks. `None` for any other subject, or if the wrapper does not answer.
+pub(super) async fn read_ticks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickDetails> {
     if subject.kind != KindName::Persona {
         return None;
     }
 
     let persona = PersonaId::new(&subject.name).ok()?;
-    let read_ns = clock::now().as_nanos();
     let response = with_timeout(limit, client::fetch_ticks(paths, &persona)).await?;
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
     let error_line = response.error_line.as_deref().map(untrusted::safe_line);
-    if matches!(audience, ReportAudience::Page { .. })
-        && let Some(line) = error_line.as_deref()
-    {
-        save_error_digest(paths, subject, line, read_ns);
-    }
 
     let state = TickState::try_from(response).ok()?;
     let age_ms = |at| u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
@@ -73,12 +59,6 @@ pub(super) async fn read_ticks(
         has_last_failed: state.last.as_ref().map(|last| last.fault.is_some()),
         failure,
     })
-}
-
-fn save_error_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
-    // A page must go out even if this fails. The next read tries again.
-    let _ =
-        error_digests::save(paths, &subject.name, ErrorDigest { digest: fingerprint::from_error_line(line), read_ns });
 }
 
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.
@@ -120,8 +100,7 @@ pub(super) async fn read_last_exit(
     Some(with_timeout(limit, sample_unit(&policy.subject(&name)?.unit)).await?.last_exit)
 }
 
-/// How the subject's run ended. If it runs again, that is its last run that failed. The page unit also leaves a digest
-/// of a plain unit's error line for the warden.
+/// How the subject's run ended. If it runs again, that is its last run that failed.
 pub(super) async fn read_crash(
     audience: ReportAudience,
     settings: &Settings,
@@ -139,15 +118,7 @@ pub(super) async fn read_crash(
     match audience {
         ReportAudience::Operator => with_timeout(limit, crash::read_details(settings, &run)).await,
         ReportAudience::Page { .. } => {
-            let read_ns = clock::now().as_nanos();
-            let crash = with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_run(&settings.paths, &run)).await?;
-
-            if subject.kind == KindName::Unit
-                && let Some(line) = crash.cause_line()
-            {
-                save_error_digest(&settings.paths, subject, line, read_ns);
-            }
-            Some(crash)
+            with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_run(&settings.paths, &run)).await
         }
         ReportAudience::Brief { .. } => None,
     }

@@ -5,8 +5,6 @@
 pub mod alarm;
 pub mod children;
 pub mod cpu;
-pub mod heartbeat;
-pub mod page;
 pub mod process;
 pub mod starvation;
 pub mod suspend;

@@ -4,7 +4,6 @@ pub mod protocol;
 pub mod runbook;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
-use crate::page::DeliveryRequest;
 use protocol::{LineError, UpAnswer, UpRequest};
 use runbook::{RunbookCommands, RunbookFailure, RunbookRequest};
 use serde::de::DeserializeOwned;
@@ -94,14 +93,6 @@ impl ProcessBackend {
             Ok(None) => Err(self.unreachable_error("connection closed without a reply")),
             Err(LineError::Io(error)) => Err(self.unreachable_error(error)),
             Err(error) => Err(malformed_reply_error(error)),
-        }
-    }
-
-    /// Asks `up` to deliver a notice, and waits for the result.
-    pub async fn deliver(&self, notice: impl serde::Serialize) -> Result<(), BackendError> {
-        match self.ask(&DeliveryRequest { deliver: notice }).await? {
-            UpAnswer::Done { .. } => Ok(()),
-            other => Err(unexpected_answer_error(&other)),
         }
     }
 

@@ -1,6 +1,5 @@
 //! The systemd backend. It watches units over D-Bus, and asks the executor to act on them.
 
-mod pages;
 mod stops;
 
 pub use zeta_bft_host::systemd::wrapper;
@@ -8,7 +7,6 @@ pub use zeta_bft_host::systemd::wrapper;
 use super::{ActReport, Backend, BackendError, BackendEvent, ServiceSample};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use stops::SavedStops;
 use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
@@ -22,9 +20,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{SystemdClient, UnitExpectations, UnitToWatch, bus, failed_call_error};
-
-/// How long a page waits for the connection to systemd. A new warden takes requests before it has one.
-const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
 /// The backend for units that systemd runs.
 #[derive(Clone, Debug)]
@@ -53,18 +48,6 @@ impl SystemdBackend {
     #[must_use]
     pub fn with_saved_stops(self) -> Self {
         Self { state_directory: self.paths.journal().parent().map(PathBuf::from), ..self }
-    }
-
-    /// Writes `content` to a page file and runs the systemd unit that sends the page.
-    pub async fn send_page(&self, content: &[u8]) -> Result<(), BackendError> {
-        let connection = self.client.wait_for_connection(CONNECT_LIMIT).await?;
-        pages::send(&connection, &self.paths, content).await
-    }
-
-    /// Whether systemd would start a page unit. Call this only while `zeta-bft-page@warden.service` runs.
-    pub async fn may_send_pages(&self) -> bool {
-        let Ok(connection) = self.client.connection() else { return false };
-        pages::may_start_page_unit(&connection).await
     }
 }
 

@@ -190,10 +190,6 @@ impl Paths {
         // Replacing `/` with `@` cannot cause a collision, because subject names never contain `@`.
         self.run.join("lookout").join(format!("{}.json", subject.as_str().replace('/', "@")))
     }
-    /// The file in which the warden passes a page to the unit that sends it.
-    pub fn page(&self, instance: &str) -> PathBuf {
-        self.run.join("warden/pages").join(instance)
-    }
 }
 
 /// Returns the same paths, with a flag that lets the process use the last valid configuration while the current

@@ -7,7 +7,7 @@ use uzers::os::unix::UserExt as _;
 
 /// The name of the warden's user on an installed node.
 pub const WARDEN: &str = "zeta-bft-warden";
-/// The user of the unit that sends pages.
+/// The pager's user.
 pub const PAGE: &str = "zeta-bft-page";
 
 /// A user's numeric IDs.

@@ -154,14 +154,6 @@ impl Platform {
         self.plain_or_nixos("install D-Bus with `apt-get install dbus`", "set services.dbus.enable = true")
     }
 
-    pub fn install_polkit_advice(self) -> &'static str {
-        self.plain_or_nixos("`apt-get install polkitd`", "set security.polkit.enable = true")
-    }
-
-    pub fn polkit_rule_advice(self) -> &'static str {
-        self.plain_or_nixos("run `zeta-bft init --refresh` to write the rule", REBUILD)
-    }
-
     pub fn reinstall_advice(self) -> String {
         self.plain_or_nixos("reinstall the package".to_owned(), format!("import zeta-bft's module and {REBUILD}"))
     }

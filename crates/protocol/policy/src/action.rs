@@ -125,6 +125,7 @@ pub struct RungPolicy {
 closed_set!(
     /// The kinds of repair. Their commands and paths come only from root-owned configuration, never from a message
     /// (rule S7 in docs/protocol.md).
+    #[derive(serde::Serialize, serde::Deserialize)]
     ActionKind {
         /// Stop any remaining processes and start the unit again.
         Restart = "restart",

@@ -47,6 +47,7 @@ pub use closed_set;
 
 closed_set!(
     /// The kind of fault. A quorum needs votes of the same class.
+    #[derive(serde::Serialize, serde::Deserialize)]
     FaultClass {
         /// The process exited or its unit failed, as reported by systemd.
         Crash = "CRASH",
@@ -91,6 +92,7 @@ closed_set!(
 
 closed_set!(
     /// The reason for a verdict. It is an enum so that free text from a peer never reaches logs or decisions.
+    #[derive(serde::Serialize, serde::Deserialize)]
     Reason {
         /// The unit is active and answers pings, and no tick is failing.
         Running = "running",

@@ -94,6 +94,18 @@ macro_rules! name {
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
 
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(&self.0)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                Self::new(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+            }
+        }
+
         impl $type {
             /// Accepts 1 to 64 characters from `a-z 0-9 - . _`, starting with a letter or digit. Only a subject's name
             /// may have `/agent` after them.
@@ -219,6 +231,7 @@ bytes!(
 bytes!(
     /// systemd's `InvocationID` for one run of a unit. It always comes from the service manager, never from what a
     /// service says about itself.
+    #[derive(serde::Serialize, serde::Deserialize)]
     InvocationId,
     16
 );

@@ -9,11 +9,11 @@ use testkit::rng::Rng;
 use zeta_bft_alerter::{self as alerter, DuePage};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_outages::ClockReading;
-use zeta_bft_paging::courier::PageRoutes;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool};
 use zeta_bft_paging::send::{self, PageOrigin};
+use zeta_bft_paging::settings::PageRoutes;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
 
@@ -50,7 +50,7 @@ impl Phones {
         let all = DESTINATIONS.to_vec();
         Self {
             second: 0,
-            routes: PageRoutes { resolving: all.clone(), all, has_severities: true, ..PageRoutes::default() },
+            routes: PageRoutes { resolving: all.clone(), all, has_severities: true },
             sent: SentAlerts::default(),
             queue: DeliveryQueue::default(),
             down_until: BTreeMap::new(),
@@ -97,7 +97,7 @@ impl Phones {
         dispatch.refresh_alertmanagers();
 
         // Of the attempts that run at once, the last may arrive first.
-        let attempts: Vec<_> = std::iter::from_fn(|| self.queue.take_due(now.boot)).collect();
+        let attempts: Vec<_> = std::iter::from_fn(|| self.queue.take_due(now.boot)).flatten().collect();
         for notice in attempts.iter().rev() {
             let is_up = self.down_until.get(&notice.destination).is_none_or(|until| self.second >= *until);
             if is_up {

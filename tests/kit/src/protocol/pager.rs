@@ -3,7 +3,7 @@
 //! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the time for a
 //!   reminder: 1, 2, 4 and then 8 hours for a critical page, a day for a warning, or a written `page_interval`.
 //! * **P2** One resolved notice closes all alerts of an outage, and only while the subject works.
-//! * **P3** All pages of one outage give the same start, which is not in the future. A stop ends an outage.
+//! * **P3** All pages of one outage give the same start, which is not in the future. A stop can end an outage.
 //! * **P4** A page gives the start and the earlier downtime that `history` shows, and only outages with its own cause.
 //!
 //! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.

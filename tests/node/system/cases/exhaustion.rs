@@ -110,7 +110,7 @@ fn play(stage: &'static Stage, directory: &str, resource: Resource) -> Result<()
     }
     node.await_lasting("three votes", || node.quorum().view["vendors_live"] == 3);
     node.await_lasting("the probe passes", || node.quorum().subject("shop")["health"] == "ok");
-    node.ask(&["systemctl", "restart", "zeta-bft-page@warden.service"]);
+    node.ask(&["systemctl", "restart", "zeta-bft-pager.service"]);
 
     node.ask(&["touch", "/etc/shop.broken"]);
     node.signal("shop.service", "KILL");

@@ -54,7 +54,6 @@ fn pages_arrive_while_run_is_full(stage: &'static Stage) -> Result<(), Unavailab
     let failure = node.exec(&["zeta-bft", "test-page"]).out;
     assert!(failure.contains("Connection refused"), "{failure}");
 
-    assert_eq!(node.ask(&["ls", "/run/zeta-bft/warden/pages"]), "");
     assert_eq!(node.ask(&["stat", "--file-system", "--format=%a", "/run"]), "0", "/run is still full");
     Ok(())
 }

@@ -18,7 +18,7 @@ super::tests! {
     the_command_that_init_and_doctor_print_turns_the_personas_off,
     turning_a_persona_off_resolves_its_page,
     an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it,
-    removing_the_package_leaves_no_unit_or_polkit_rule,
+    removing_the_package_leaves_no_unit_or_file,
 }
 
 fn installing_the_package_and_running_init_starts_a_committee(stage: &'static Stage) -> Result<(), Unavailable> {
@@ -154,7 +154,7 @@ fn an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it(
     Ok(())
 }
 
-fn removing_the_package_leaves_no_unit_or_polkit_rule(stage: &'static Stage) -> Result<(), Unavailable> {
+fn removing_the_package_leaves_no_unit_or_file(stage: &'static Stage) -> Result<(), Unavailable> {
     let machine = stage.with_committee()?;
     machine.boot()?;
     let node = Node::on(machine);
@@ -167,8 +167,7 @@ fn removing_the_package_leaves_no_unit_or_polkit_rule(stage: &'static Stage) -> 
     node.ask(&["systemd-run", "--quiet", "--unit=shell", &there, "sleep", "infinity"]);
     node.exec_within(PATIENCE, &["dpkg", "--purge", "zeta-bft"]).expect_ok();
     assert!(node.unit("shell.service").runs(), "the purge killed the process, or it never ran");
-    let left = node
-        .sh("ls -d /etc/zeta-bft /var/lib/zeta-bft /run/zeta-bft /etc/polkit-1/rules.d/49-zeta-bft.rules 2>/dev/null");
+    let left = node.sh("ls -d /etc/zeta-bft /var/lib/zeta-bft /run/zeta-bft 2>/dev/null");
     assert_eq!(left.out, "");
     assert_eq!(node.exec(&["pgrep", "^zeta-bft"]).out, "", "something still runs");
     Ok(())

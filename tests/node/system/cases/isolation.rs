@@ -130,15 +130,10 @@ fn the_wardens_user_can_start_page_units_and_nothing_else(stage: &'static Stage)
             assert!(!manager(&node, method, signature, &[&[unit], rest].concat()), "{method} of {unit}");
         }
     }
-    for unit in ["zeta-bft-rung@worker-0.service", "zeta-bft-page@x.service", "zeta-bft-page@1.timer"] {
+    for unit in ["zeta-bft-rung@worker-0.service", "zeta-bft-pager.service"] {
         assert!(!manager(&node, "StartUnit", "ss", &[unit, "fail"]), "start of {unit}");
     }
 
-    let page = "zeta-bft-page@1234567.service";
-    assert!(
-        !manager(&node, "StopUnit", "ss", &[page, "fail"]) && !manager(&node, "RestartUnit", "ss", &[page, "fail"])
-    );
-    assert!(manager(&node, "StartUnit", "ss", &[page, "fail"]), "the warden cannot start a page unit");
     assert_eq!(units.map(|unit| node.unit(unit).run().to_owned()), before);
 
     let transient = ["evil.slice", "fail", "1", "Description", "s", "evil", "0"];
@@ -177,7 +172,7 @@ const EXPOSURE: [(&str, u32); 5] = [
     ("zeta-bft-warden.service", 9),
     ("zeta-bft-hand.service", 12),
     ("zeta-bft-agent@otto.service", 17),
-    ("zeta-bft-page@1.service", 14),
+    ("zeta-bft-pager.service", 14),
     ("zeta-bft-rung@otto-0.service", 30),
 ];
 

@@ -83,7 +83,7 @@ fn a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the
         [true, false].map(|holds| status.matches(&format!("\"precondition\":{holds}")).count())
             == [1, ENTRIES.len() - 1]
     });
-    kube.await_line("zeta-bft-page@*", "", "Runbook: roll-back-k3s-minor is on");
+    kube.await_line("zeta-bft-pager", "", "Runbook: roll-back-k3s-minor is on");
     assert_eq!((binary().as_str(), kube.intents("k3s")), (BAD_RELEASE, 0));
 
     kube.ask(&["chmod", "+x", "/usr/local/bin/k3s"]);

@@ -34,6 +34,7 @@ mod operator;
 mod outage_facts;
 mod outages;
 mod outcomes;
+mod pager;
 mod persona_guide;
 mod posts;
 mod probes;
@@ -126,6 +127,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         node_watch::TESTS,
         outages::TESTS,
         outage_facts::TESTS,
+        pager::TESTS,
         readers::TESTS,
         recipes::TESTS,
         machines::TESTS,
@@ -210,7 +212,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "a_persona_step_has_only_the_personas_rights",
         // The package and the image.
         "installing_the_package_and_running_init_starts_a_committee",
-        "removing_the_package_leaves_no_unit_or_polkit_rule",
+        "removing_the_package_leaves_no_unit_or_file",
         "a_machine_boots_debian_with_systemd_and_no_route_out",
     ];
     names.into_iter().map(named)

@@ -254,7 +254,6 @@ fn endings_probes_and_pages_of_the_previous_release_are_known(stage: &'static St
         touch /etc/pager-up; systemctl enable --now web k3s-agent; systemctl start zeta-bft.target")
         .expect_ok();
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
-    node.ask(&["systemctl", "start", "--no-block", "zeta-bft-page@warden"]);
 
     // Only the stored ending says that the operator has stopped this run.
     let explain_worker = || serde_json::from_str::<Value>(&node.sh("zeta-bft explain worker --json").out);

@@ -9,7 +9,6 @@ use testkit::system::stage::Stage;
 super::tests! {
     a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed,
     status_names_the_cause_of_a_failure_and_a_restart_that_hangs,
-    a_sent_page_leaves_no_file_behind,
     a_page_whose_command_fails_is_sent_again,
     a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets,
     a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts,
@@ -91,43 +90,18 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
         "{}",
         pages()
     );
-    let units = node.ask(&["journalctl", "-u", "zeta-bft-page@*", "--no-pager", "-o", "cat"]);
-    assert!(!units.is_empty(), "no page unit was started");
 
     // The cause changes, and the exit status stays. The label tells this page from a repeat.
-    let digests = || node.sh("cat /run/zeta-bft/page/error-digests.json").out;
-    node.await_until("the first digest is saved", || digests().contains("looping"));
     node.sh("echo bad configuration >/etc/looping-error").expect_ok();
 
     let updates = || Vec::from_iter(pages().lines().filter(|page| page.contains("| Update: ")).map(str::to_owned));
     node.await_lasting("a page about the new cause", || !updates().is_empty());
     let updates = updates();
     assert!(updates.len() == 1 && updates[0].contains("exit status 4, \"bad configuration\""), "{updates:?}");
-    assert!(!digests().contains("configuration"), "{}", digests());
 
     let log = node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
     assert!(!log.contains("bad configuration"), "the warden got log text: {log}");
     assert!(!log.lines().any(|line| line.contains("page resolved") && line.contains("looping")), "{log}");
-    Ok(())
-}
-
-fn a_sent_page_leaves_no_file_behind(stage: &'static Stage) -> Result<(), Unavailable> {
-    let page =
-        "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
-    let mut config = Config::drilling().with(page);
-    // Configure three subjects to get three pages, because a subject pages only once an hour for the same cause.
-    let names = ["one", "two", "three"];
-    for name in names {
-        config = config.service(name, SLEEPER, &format!("[[subjects.{name}.ladder]]\naction = \"page\"\n"));
-    }
-    let node = Node::healthy_with(stage, &config)?;
-    for name in names {
-        node.signal(&format!("{name}.service"), "KILL");
-    }
-    let sent = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
-    node.await_until("three pages", || names.iter().all(|name| sent().contains(name)));
-    let left = || node.sh("ls -A /run/zeta-bft/warden/pages").out;
-    node.await_until("the sent pages are removed", || left().is_empty());
     Ok(())
 }
 
@@ -138,7 +112,7 @@ fn a_page_whose_command_fails_is_sent_again(stage: &'static Stage) -> Result<(),
     let node = Node::healthy_with(stage, &config.with(&page))?;
     node.sh("touch /etc/pager-is-away").expect_ok();
     node.signal("worker.service", "KILL");
-    let log = || node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
+    let log = || node.ask(&["journalctl", "-u", "zeta-bft-pager", "--no-pager", "-o", "cat"]);
     node.await_until("a page that failed", || log().contains("page delivery failed"));
     let sent = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
     assert!(!sent().contains("worker"), "{}", sent());
@@ -172,7 +146,7 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     node.await_healthy();
     node.sh("umask 022; printf '[page]\\nwebhook = \"secret\"\\ncommand = [\"/bin/true\"]\\n' >/etc/zeta-bft/conf.d/page.toml").expect_ok();
     let test = || node.sh("zeta-bft test-page").out;
-    // A new warden takes the request before it is connected to systemd.
+    // A new warden takes the request before the pager has connected.
     let output = node.sh("systemctl restart zeta-bft-warden; zeta-bft test-page").out;
     node.await_healthy();
     assert!(
@@ -187,7 +161,7 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
 
     node.signal("worker.service", "KILL");
     node.await_until("the failure is saved", || {
-        node.sh("cat /var/lib/zeta-bft/warden/pages.json").out.contains("Connection refused")
+        node.sh("cat /var/lib/zeta-bft-page/pages.json").out.contains("Connection refused")
     });
     let log = || node.ask(&["journalctl", "--no-pager", "-o", "cat"]);
     node.await_until("the failure is logged", || log().contains("page delivery failed"));
@@ -207,9 +181,9 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     node.await_until("test-page sends a heartbeat", || test().contains("heartbeat: delivered"));
     let beats = || received().matches("GET /beat ").count();
     let before = beats();
-    node.await_until("the warden sends more", || beats() >= before + 2);
+    node.await_until("the pager sends more", || beats() >= before + 2);
 
-    heartbeats_start_no_unit_and_follow_their_secret(&node);
+    heartbeats_follow_their_secret(&node);
 
     packages::copy_into(&node, &testkit::in_repository(DESTINATIONS), "/opt");
     packages::copy_into(&node, &testkit::in_repository(PAGING_GUIDE), "/opt/destinations");
@@ -219,14 +193,12 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     Ok(())
 }
 
-fn heartbeats_start_no_unit_and_follow_their_secret(node: &Node) {
-    const CHECK: &str = "zeta-bft-page@warden.service";
+fn heartbeats_follow_their_secret(node: &Node) {
     let await_beats = |path: &str, more| {
         let beats = || node.sh("cat /var/hook.log").out.matches(&format!("GET /{path} ")).count();
         let before = beats();
         node.await_until(&format!("heartbeats to /{path}"), || beats() >= before + more);
     };
-    let unit_log = || node.ask(&["journalctl", "-q", "-o", "cat", "-u", "zeta-bft-page@*"]);
     let edits = [
         ("beat", "edited", "echo http://127.0.0.1:8998/edited >page-heartbeat-url"),
         ("edited", "replaced", "echo http://127.0.0.1:8998/replaced >new && mv new page-heartbeat-url"),
@@ -237,29 +209,11 @@ fn heartbeats_start_no_unit_and_follow_their_secret(node: &Node) {
         ),
     ];
 
-    let await_standby = |path: &str| {
-        node.await_until("three heartbeats without a start of a unit", || {
-            // The timer would take up to a minute.
-            node.ask(&["systemctl", "start", CHECK]);
-            let logged = unit_log();
-            await_beats(path, 3);
-            unit_log() == logged
-        });
-    };
-
     for (old, new, edit) in edits {
-        await_standby(old);
+        await_beats(old, 1);
         node.sh(&format!("umask 077; cd /etc/zeta-bft/keys && {edit}")).expect_ok();
         await_beats(new, 1);
     }
-
-    await_standby("moved");
-    node.ask(&["systemctl", "mask", "--now", "polkit"]);
-    node.await_until("heartbeats stop, because no page could be sent", || {
-        node.exec(&["zeta-bft", "status"]).out.contains("heartbeat cannot be delivered")
-    });
-    node.sh("systemctl unmask polkit && systemctl start polkit").expect_ok();
-    await_beats("moved", 1);
 }
 
 fn a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts(

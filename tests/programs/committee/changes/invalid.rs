@@ -69,9 +69,7 @@ fn a_config_typo_pages_once_while_ticks_and_repairs_continue() {
     let count =
         |status: &str| read(&pages).lines().filter(|line| line.starts_with(status) && line.contains(&place)).count();
     node.wait_until(PATIENCE, "the page", || count("firing") == 1);
-    node.wait_until(PATIENCE, "its delivery is recorded", || {
-        read(&node.file("state/warden/pages.json")).contains("\"queue\":[]")
-    });
+    node.wait_until(PATIENCE, "its delivery is recorded", || read(&node.file("pages.json")).contains("\"queue\":[]"));
     node.replace_warden();
     node.holds_for(Duration::from_secs(14), "a new warden does not page again", || count("firing") == 1);
     assert!(!read(&pages).contains("hunter2"));

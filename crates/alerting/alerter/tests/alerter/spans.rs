@@ -64,7 +64,7 @@ fn the_span_begins_with_the_first_of_the_same_faults() {
 fn the_resolved_notice_adds_up_the_spells_across_a_restart_and_the_next_outage_has_none() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5);
-    bench.fails("db", EXIT_1, GIVEN_UP).run(50).restart_warden().run(50).recovers("db").run(300);
+    bench.fails("db", EXIT_1, GIVEN_UP).run(50).restart_warden().run(50).recovers("db").run(700);
     // The second in which the warden restarts is neither up nor down.
     assert_eq!(bench.resolved_spells, seconds(0, 199));
 

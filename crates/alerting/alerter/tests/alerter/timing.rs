@@ -218,7 +218,7 @@ fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
 
 #[test]
 fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
-    for (fault, later_notices) in [(EXIT_1, &["1290 still_down", "1310 end of still_down"][..]), (EXIT_2, &[])] {
+    for (fault, later_notices) in [(EXIT_1, &["1290 still_down"][..]), (EXIT_2, &[])] {
         let mut bench = Bench::new();
         bench.fails("db", EXIT_1, NextAction::Step).run(1000).recovers("db").run(100);
         bench.fails("db", EXIT_1, NextAction::Step).run(15).recovers("db").run(85);

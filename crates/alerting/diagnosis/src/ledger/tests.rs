@@ -59,6 +59,8 @@ impl World {
             Some("ENVIRONMENT") => "blocked",
             Some(_) => "failing",
         };
+        subject.first_tick =
+            (reason == "starting").then(|| zeta_bft_status::health::FirstTick::Running.as_str().into());
         subject.health = Some(health.into());
     }
 

@@ -1,7 +1,7 @@
 use super::*;
+use crate::settings::CommandSettings;
 use crate::settings::DestinationAddress;
 use Destination::{Alertmanager, Discord, Heartbeat, Ntfy, PagerDuty, Program, Slack, Telegram, Webhook};
-use zeta_bft_backend::page::CommandSettings;
 
 fn berlin(time: &str) -> Zoned {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
@@ -77,7 +77,7 @@ fn a_retry_waits_as_long_as_the_destination_asks() {
     let mut state = ScheduleState { last_ms: Some(unix_ms(&berlin("2027-01-01T08:00"))), ..ScheduleState::default() };
     let now = berlin("2027-01-02T08:00");
     state.take_due(&now, &page);
-    state.record_result(unix_ms(&now), Slack, &Err(DeliveryError::from_line("[retry-after 300] HTTP 429")));
+    state.record_result(unix_ms(&now), Slack, &Err(crate::pager::tests::pause_for(300)));
 
     let sent = run(&mut state, &page, ["2027-01-02T08:00", "2027-01-02T09:00"], None);
     assert_eq!(sent, ["02 08:05 slack since 01 08:00"]);

@@ -1,24 +1,18 @@
 //! Gives a notice the text that its destination gets: lines for a phone, or one line for a program.
 
-use super::{Notice, short_name};
+use super::{Notice, NoticeKind, short_name};
 use crate::destination::Destination;
-use zeta_bft_status::page_text::{PageField, PageLayout, PageText};
+use zeta_bft_status::page_text::{JoinedPage, PageField, PageLayout, PageText};
 
 impl Notice {
     /// Replaces the queued headline by the whole page: the name of the `node`, and `text` in the destination's layout.
     #[must_use]
     pub fn with_final_text(self, node: &str, mut text: PageText) -> Self {
-        if self.is_first_reminder && self.is_reminder_of_ongoing_problem() && !self.destination.has_own_ack() {
+        if self.is_first_reminder && self.kind() == NoticeKind::Reminder && !self.destination.has_own_ack() {
             text.fields.push(PageField::new(PageField::ACK, format!("`zeta-bft ack {}`", short_name(&self.topic))));
         }
 
-        let start = match self.ended_ms {
-            Some(_) => format!("{node}: resolved: "),
-            None if self.is_bare_update() => format!("{node}: update: "),
-            None if !self.is_reminder_of_ongoing_problem() => format!("{node}: "),
-            None if self.destination.takes_multiline_text() => format!("Reminder: {node}: "),
-            None => format!("{node}: reminder: "),
-        };
+        let start = self.headline_prefix(node);
         let text = if self.destination.takes_multiline_text() {
             self.multiline_text(&start, &text)
         } else {
@@ -32,21 +26,43 @@ impl Notice {
         self.is_update && !self.destination.tracks_alerts()
     }
 
-    const fn is_reminder_of_ongoing_problem(&self) -> bool {
-        self.is_reminder && self.over_ms.is_none()
+    /// One message for all the notices of a storm, each with its text. It is critical if any of them is.
+    pub fn joined(node: &str, all: &[(Self, PageText)]) -> Option<Self> {
+        let (first, _) = all.first()?;
+        let start = first.headline_prefix(node);
+        let pages: Vec<_> = all
+            .iter()
+            .map(|(notice, text)| JoinedPage { name: short_name(&notice.topic), cause: notice.topic.cause, text })
+            .collect();
+
+        let text = first.layout(&start).storm_lines(&pages, first.kind() == NoticeKind::Resolved).join("\n");
+        Some(Self { text, is_warning: all.iter().all(|(notice, _)| notice.is_warning), ..first.clone() })
+    }
+
+    fn headline_prefix(&self, node: &str) -> String {
+        match self.kind() {
+            NoticeKind::Resolved => format!("{node}: resolved: "),
+            _ if self.is_bare_update() => format!("{node}: update: "),
+            NoticeKind::Page => format!("{node}: "),
+            NoticeKind::Reminder if self.destination.takes_multiline_text() => format!("Reminder: {node}: "),
+            NoticeKind::Reminder => format!("{node}: reminder: "),
+        }
+    }
+
+    fn layout<'a>(&self, headline_prefix: &'a str) -> PageLayout<'a> {
+        PageLayout {
+            headline_prefix,
+            cause: self.topic.cause.page_row().map(|_| self.topic.cause),
+            is_reminder: self.is_reminder,
+            // Discord and Telegram get a code block.
+            makes_links: matches!(self.destination, Destination::Ntfy | Destination::Slack),
+        }
     }
 
     /// The text for a destination that people read: one line if resolved, the headline and the diagnosis for an update,
     /// and otherwise the whole page. It begins with `start`.
     fn multiline_text(&self, start: &str, text: &PageText) -> String {
-        let layout = PageLayout {
-            headline_prefix: start,
-            cause: self.topic.cause.page_row().map(|_| self.topic.cause),
-            is_reminder: self.is_reminder,
-            // Discord and Telegram get a code block.
-            makes_links: matches!(self.destination, Destination::Ntfy | Destination::Slack),
-        };
-
+        let layout = self.layout(start);
         if self.ended_ms.is_some() {
             return layout.resolved_line(text);
         }

@@ -5,7 +5,8 @@
 //! [`dispatch`](super::dispatch) that holds reminders back.
 
 use super::sent::SentAlerts;
-use crate::notice::{Ack, PageMessage, Topic, short_name};
+use crate::notice::{Ack, PageMessage, Topic, is_plain_word, short_name};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_alerter::ListedProblem;
 use zeta_bft_causes::Cause;
@@ -18,7 +19,7 @@ use zeta_bft_untrusted as untrusted;
 pub const MAX_SECONDS: u64 = 30 * 24 * 3600;
 
 /// The operator's request to acknowledge open pages, or to undo that.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AckOrder {
     /// The spellings of one name. If there is none, the order is for all open pages.
     pub names: Vec<String>,
@@ -29,12 +30,7 @@ pub struct AckOrder {
 impl AckOrder {
     /// Sets or removes the acknowledgement of the named pages, and returns their headlines. It is an error if no page
     /// matches. `listed` are the present problems.
-    pub(super) fn apply(
-        &self,
-        sent: &mut SentAlerts,
-        listed: &[ListedProblem],
-        now_ms: u64,
-    ) -> Result<Vec<String>, String> {
+    pub fn apply(&self, sent: &mut SentAlerts, listed: &[ListedProblem], now_ms: u64) -> Result<Vec<String>, String> {
         let can_change = |page: &PageMessage| self.ack.is_some() || page.active_ack(now_ms).is_some();
         let is_named = |page: &PageMessage| {
             self.names.is_empty()
@@ -75,20 +71,40 @@ fn page_names<'a>(topic: &'a Topic, listed: &'a [ListedProblem]) -> impl Iterato
     all.map(String::as_str).chain([topic.cause.as_str()]).chain(first_word)
 }
 
-/// The acknowledgements that are in force, as notices for the problem list.
-pub(super) fn ack_problems(sent: &SentAlerts, now_ms: u64) -> Vec<Problem> {
+/// An acknowledgement that is in force.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcknowledgedPage {
+    name: String,
+    subject: Option<String>,
+    ack: Ack,
+}
+
+pub fn acknowledged_pages(sent: &SentAlerts, now_ms: u64) -> Vec<AcknowledgedPage> {
     // Pages that share a name give one entry, for the newest of them.
-    let acknowledged =
-        sent.open_pages().filter_map(|page| Some((short_name(&page.topic), (page, page.active_ack(now_ms)?))));
-    let problem = |(name, (page, ack)): (&str, (&PageMessage, &Ack))| {
+    let entry = |page: &PageMessage| {
+        let name = short_name(&page.topic).to_owned();
+        let ack = page.active_ack(now_ms)?.clone();
+        Some((name.clone(), AcknowledgedPage { name, subject: page.topic.subject.clone(), ack }))
+    };
+    sent.open_pages().filter_map(entry).collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+impl AcknowledgedPage {
+    /// Its notice for the problem list. `None` if its names could not stand in a command.
+    pub fn to_problem(&self) -> Option<Problem> {
+        let Self { name, subject, ack } = self;
+        if !subject.iter().chain([name]).all(|word| is_plain_word(word)) {
+            return None;
+        }
+
         let until = rfc3339_s(ack.until_ms / 1000);
-        let reason = ack.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason =
+            ack.reason.as_ref().map(|reason| format!(": {}", untrusted::safe_line(reason))).unwrap_or_default();
         let text =
             format!("the page about {name} is acknowledged by {} until {until}{reason}", HoldOwner::decode(ack.uid));
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
         let problem = Problem::new(Cause::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));
-        Problem { subject: page.topic.subject.clone(), key: Some(name.to_owned()), ..problem }
-    };
-    acknowledged.collect::<BTreeMap<_, _>>().into_iter().map(problem).collect()
+        Some(Problem { subject: subject.clone(), key: Some(name.clone()), ..problem })
+    }
 }

@@ -7,9 +7,9 @@
 
 use super::queue::DeliveryQueue;
 use super::sent::SentAlerts;
-use crate::courier::PageRoutes;
 use crate::destination::Destination;
 use crate::notice::{PageMessage, Topic};
+use crate::settings::PageRoutes;
 use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{DuePage, PageTrigger};
 use zeta_bft_causes::EndEvidence;
@@ -92,7 +92,7 @@ impl NoticeDispatcher<'_> {
         replaced
     }
 
-    pub(super) fn queue_diagnosis(&mut self, topic: &Topic) {
+    pub fn queue_diagnosis(&mut self, topic: &Topic) {
         if let Some(message) = self.sent.find_open(topic) {
             self.queue.push_update(self.now.unix_ms, message, &self.routes.all);
         }

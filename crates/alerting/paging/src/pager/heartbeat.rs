@@ -1,40 +1,36 @@
-//! Sends heartbeats to an external monitor, which alerts when they stop (a dead man's switch). One request is sent per
+//! Schedules the heartbeats to an external monitor, which alerts when they stop (a dead man's switch). One request is sent per
 //! interval, and only while the warden works and its pages reach someone.
 //!
-//! Each heartbeat needs a fresh answer from the event loop, so a hung warden sends none. Missed heartbeats are not sent
+//! Each heartbeat needs a recent survey, so a hung warden stops them. Missed heartbeats are not sent
 //! later.
 
-use super::link::WardenLink;
-use crate::courier::Courier;
 use crate::destination::Destination;
-use crate::notice::{DeliveryError, Notice, RetryAdvice, format_rfc3339};
+use crate::notice::{DeliveryError, RetryAdvice, format_rfc3339};
 use std::time::Duration;
 use tracing::{info, warn};
-use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageBacklog;
 
 /// Heartbeats stop once every destination has failed to take a page for this long.
-pub(super) const STUCK_LIMIT: Duration = Duration::from_mins(10);
+pub const STUCK_LIMIT: Duration = Duration::from_mins(10);
 /// The reason that is given when heartbeats stop after [`STUCK_LIMIT`].
-pub(super) const PAGES_STUCK: &str = "no destination accepts pages";
-/// The warden withholds heartbeats while it cannot do its job. This is how often to check whether they can resume.
+pub const PAGES_STUCK: &str = "no destination accepts pages";
+/// Heartbeats are withheld while the warden cannot do its job. This is how often to check whether they can resume.
 const RECHECK: Duration = Duration::from_secs(5);
 /// The wait after the first failed request. It is long enough to respect the Healthchecks service's limit of five
 /// requests a minute.
 const RETRY: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum HeartbeatOutcome {
+pub enum HeartbeatOutcome {
     Sent,
     /// The heartbeat was deliberately not sent, because the warden cannot do its job. The string says why.
-    Withheld(&'static str),
+    Withheld(String),
     Failed(DeliveryError),
 }
 
 impl HeartbeatOutcome {
-    pub(super) fn into_result(self) -> Result<(), DeliveryError> {
+    pub fn into_result(self) -> Result<(), DeliveryError> {
         match self {
             Self::Sent => Ok(()),
             Self::Withheld(why) => Err(format!("not sent, because {why}").into()),
@@ -45,7 +41,7 @@ impl HeartbeatOutcome {
 
 /// Tracks when to send the next heartbeat, the request that tells an external monitor that this node is alive.
 #[derive(Debug, Default)]
-pub(super) struct HeartbeatSchedule {
+pub struct HeartbeatSchedule {
     started_at: Timestamp,
     is_sending: bool,
     last_outcome: Option<HeartbeatOutcome>,
@@ -57,7 +53,7 @@ pub(super) struct HeartbeatSchedule {
 
 impl HeartbeatSchedule {
     /// When the next heartbeat is due. `None` if heartbeats are off, or one is being sent.
-    pub(super) fn next_due(&self, interval: Option<Duration>) -> Option<Timestamp> {
+    pub fn next_due(&self, interval: Option<Duration>) -> Option<Timestamp> {
         if self.is_sending {
             return None;
         }
@@ -76,7 +72,7 @@ impl HeartbeatSchedule {
     }
 
     /// If a heartbeat is due to be sent, marks it as started and returns true.
-    pub(super) fn try_start(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
+    pub fn try_start(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
         let is_due = self.next_due(interval).is_some_and(|due| due <= now);
         if is_due {
             self.started_at = now;
@@ -87,7 +83,7 @@ impl HeartbeatSchedule {
 
     /// Records the outcome of a heartbeat to the external monitor, and logs it if it differs from the last one. If the
     /// very first heartbeat is withheld, that is not a warning: it is normal to have no quorum just after startup.
-    pub(super) fn record_outcome(&mut self, now: Timestamp, wall_ms: u64, outcome: HeartbeatOutcome) {
+    pub fn record_outcome(&mut self, now: Timestamp, wall_ms: u64, outcome: HeartbeatOutcome) {
         if self.last_outcome.as_ref() != Some(&outcome) {
             match &outcome {
                 HeartbeatOutcome::Sent => info!("sending heartbeats"),
@@ -113,13 +109,13 @@ impl HeartbeatSchedule {
     }
 
     /// Resets the failure count after `test-page` has delivered a heartbeat.
-    pub(super) fn reset_failures(&mut self) {
+    pub fn reset_failures(&mut self) {
         self.failures = 0;
     }
 
     /// Returns a delivery problem for `zeta-bft status` to show once two heartbeats in a row have failed. The external
     /// monitor cannot be relied on for this, because it may not alert if it has never received a heartbeat.
-    pub(super) fn backlog(&self) -> Option<PageBacklog> {
+    pub fn backlog(&self) -> Option<PageBacklog> {
         let Some(HeartbeatOutcome::Failed(failure)) = &self.last_outcome else { return None };
         if self.failures <= 1 {
             return None;
@@ -128,18 +124,5 @@ impl HeartbeatSchedule {
         let destination = Destination::Heartbeat.to_string();
         let since = format_rfc3339(self.failing_since_ms / 1000 * 1000);
         Some(PageBacklog { destination, since, error: failure.reason.clone(), ..PageBacklog::default() })
-    }
-}
-
-/// Sends one heartbeat, unless the warden says that it cannot repair anything now.
-pub(super) async fn send_heartbeat(warden: impl WardenLink, courier: Courier) -> HeartbeatOutcome {
-    if let Some(why) = warden.outage().await {
-        return HeartbeatOutcome::Withheld(why);
-    }
-
-    let notice = Notice::one_off(Destination::Heartbeat, Cause::Heartbeat, "", clock::unix_ms());
-    match courier.deliver(notice).await {
-        Ok(()) => HeartbeatOutcome::Sent,
-        Err(failure) => HeartbeatOutcome::Failed(failure),
     }
 }

@@ -4,6 +4,8 @@
 //! that the last to arrive is the current one. Only a notice that its destination rejects is overtaken, because it may
 //! never be accepted.
 
+mod storms;
+
 use crate::destination::Destination;
 use crate::notice::{DeliveryError, Notice, PageMessage, RetryAdvice, Topic, format_rfc3339};
 use serde::{Deserialize, Serialize};
@@ -85,6 +87,7 @@ pub struct DeliveryQueue {
     last_id: u64,
     /// The end of each destination's `Retry-After` pause.
     paused_until: BTreeMap<Destination, Timestamp>,
+    recent: storms::RecentMessages,
 }
 
 impl DeliveryQueue {
@@ -191,21 +194,27 @@ impl DeliveryQueue {
         })
     }
 
-    /// When the delivery at `index` may be tried: at its retry time, or once its destination's pause ends if that is
-    /// later.
+    /// When the delivery at `index` may be tried: at its retry time, unless its destination's pause or a storm holds it
+    /// for longer.
     fn due_at(&self, index: usize) -> Timestamp {
         let Delivery { notice, due, .. } = &self.deliveries[index];
-        self.paused_until.get(&notice.destination).map_or(*due, |until| *until.max(due))
+        let paused_until = self.paused_until.get(&notice.destination).copied();
+        paused_until.into_iter().chain(self.held_by_storm_until(notice)).fold(*due, Timestamp::max)
     }
 
     pub fn next_attempt_time(&self) -> Option<Timestamp> {
         self.ready_indices().map(|index| self.due_at(index)).min()
     }
 
-    /// Returns a due notice and marks it as being sent. Updates come last, and first attempts before retries.
-    pub fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
+    /// Returns the notices of the next message that is due, and marks them as being sent. There are several only in a
+    /// [storm](storms). Updates come last, and first attempts before retries.
+    pub fn take_due(&mut self, now: Timestamp) -> Option<Vec<Notice>> {
         let rank = |index: &usize| (self.deliveries[*index].notice.is_update, self.deliveries[*index].failures);
-        let index = self.ready_indices().filter(|index| self.due_at(*index) <= now).min_by_key(rank)?;
+        let first = self.ready_indices().filter(|index| self.due_at(*index) <= now).min_by_key(rank)?;
+        Some(self.join_storm(now, first).into_iter().map(|index| self.start_attempt(index)).collect())
+    }
+
+    fn start_attempt(&mut self, index: usize) -> Notice {
         self.deliveries[index].sending = true;
 
         // A resolved notice that is waiting behind a page also shows that the page's problem has ended.
@@ -213,7 +222,7 @@ impl DeliveryQueue {
         let mut later = self.deliveries[index + 1..].iter().filter(|later| later.is_same_alert(&notice));
         let over_ms = notice.over_ms.or_else(|| later.find_map(|later| later.notice.ended_ms));
         let is_page = !self.deliveries[index].is_refresh && !notice.is_update && notice.ended_ms.is_none();
-        Some(Notice { over_ms: over_ms.filter(|_| is_page), ..notice })
+        Notice { over_ms: over_ms.filter(|_| is_page), ..notice }
     }
 
     /// Records in the waiting pages on `topic` when their problem ended, so that a late delivery says so.
@@ -294,7 +303,7 @@ impl DeliveryQueue {
     }
 
     /// Retries this destination's queued notices at once, because a test page has just reached it.
-    pub(super) fn resume_destination(&mut self, destination: Destination) {
+    pub fn resume_destination(&mut self, destination: Destination) {
         self.paused_until.remove(&destination);
         self.retry_now(destination);
     }
@@ -305,7 +314,7 @@ impl DeliveryQueue {
         waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
     }
 
-    pub(super) fn retain_destinations(&mut self, destinations: &[Destination]) {
+    pub fn retain_destinations(&mut self, destinations: &[Destination]) {
         for removed in
             self.deliveries.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination))
         {
@@ -314,7 +323,7 @@ impl DeliveryQueue {
     }
 
     /// Whether each of `destinations` has failed to take a notice that was queued at least `limit` ago.
-    pub(super) fn is_stuck(&self, wall_ms: u64, destinations: &[Destination], limit: Duration) -> bool {
+    pub fn is_stuck(&self, wall_ms: u64, destinations: &[Destination], limit: Duration) -> bool {
         let is_stuck = |delivery: &Delivery| {
             delivery.error.is_some() && Duration::from_millis(wall_ms.saturating_sub(delivery.queued_ms)) >= limit
         };
@@ -324,7 +333,7 @@ impl DeliveryQueue {
 
     /// The backlog of every destination that has a failed delivery, described by its oldest notice. A notice that waits
     /// for several destinations counts once in the total.
-    pub(super) fn undelivered(&self) -> UndeliveredPages {
+    pub fn undelivered(&self) -> UndeliveredPages {
         let errors =
             self.deliveries.iter().filter_map(|delivery| Some((delivery.notice.destination, delivery.error.as_ref()?)));
         let last_errors: BTreeMap<_, _> = errors.collect();
@@ -350,7 +359,7 @@ impl DeliveryQueue {
         self.deliveries.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
     }
 
-    /// Puts the deliveries that the previous warden saved at the front of the queue.
+    /// Puts the deliveries that the previous pager saved at the front of the queue.
     pub(super) fn restore(&mut self, saved: Vec<Delivery>) {
         let (sending, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.deliveries).into_iter().partition(|new| new.sending);

@@ -8,10 +8,10 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_outages::BadSpells;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
-pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load
 /// balancer.
-pub(super) const RESOLVED_REPEAT_PERIOD: Duration = Duration::from_secs(15 * 60);
+const RESOLVED_REPEAT_PERIOD: Duration = Duration::from_secs(15 * 60);
 /// The most alerts that are read from a saved file.
 const MAX_RESTORED: usize = 4096;
 
@@ -40,6 +40,10 @@ pub struct SentAlerts(Vec<SentAlert>);
 impl SentAlerts {
     pub(super) fn open_pages(&self) -> impl Iterator<Item = &PageMessage> {
         self.0.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
+    }
+
+    pub fn open_topics(&self) -> impl Iterator<Item = &Topic> {
+        self.open_pages().map(|message| &message.topic)
     }
 
     pub(super) fn open_pages_mut(&mut self) -> impl Iterator<Item = &mut PageMessage> {
@@ -86,21 +90,21 @@ impl SentAlerts {
         Some(alert.message.clone())
     }
 
-    pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) {
-        for message in self.open_pages_mut().filter(|message| topics.contains(&message.topic)) {
+    pub fn set_diagnosis(&mut self, topic: &Topic, diagnosis: Option<&str>) {
+        for message in self.open_pages_mut().filter(|message| message.topic == *topic) {
             message.diagnosis = diagnosis.map(str::to_owned);
         }
     }
 
     /// Marks the alerts on `topics` that are about `persona` as ending because that persona was turned off.
-    pub(super) fn set_turned_off(&mut self, persona: &str, topics: &[Topic]) {
+    pub fn set_turned_off(&mut self, persona: &str, topics: &[Topic]) {
         let messages = self.0.iter_mut().map(|alert| &mut alert.message);
         for message in messages.filter(|message| topics.contains(&message.topic)) {
             message.is_turned_off |= message.topic.subject.as_deref() == Some(persona);
         }
     }
 
-    pub(super) fn diagnosis_digests(&self) -> BTreeMap<Topic, u64> {
+    pub fn diagnosis_digests(&self) -> BTreeMap<Topic, u64> {
         self.open_pages().filter_map(|message| Some((message.topic.clone(), message.diagnosis_digest()?))).collect()
     }
 
@@ -115,7 +119,7 @@ impl SentAlerts {
         self.0.iter_mut().filter(|alert| alert.needs_refresh(now)).map(refresh).collect()
     }
 
-    /// Inserts the alerts that an earlier warden saved, ahead of the present ones. Skips a topic that is already there.
+    /// Inserts the alerts that an earlier pager saved, ahead of the present ones. Skips a topic that is already there.
     pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<PageMessage>) {
         let mut topics: BTreeSet<_> = self.0.iter().map(|alert| alert.message.topic.clone()).collect();
         let sent = saved.into_iter().filter(|message| !message.is_covered && topics.insert(message.topic.clone()));
@@ -126,7 +130,7 @@ impl SentAlerts {
     }
 
     /// What the alerter must know of the open alerts after a restart.
-    pub(super) fn to_open_alerts(&self, now_ms: u64) -> Vec<OpenAlert> {
+    pub fn to_open_alerts(&self, now_ms: u64) -> Vec<OpenAlert> {
         let describe = |message: &PageMessage| OpenAlert {
             topic: message.topic.clone(),
             severity: message.severity(),

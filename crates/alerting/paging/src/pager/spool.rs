@@ -2,18 +2,18 @@
 //! exists only while there is something to keep.
 //!
 //! A separate task rewrites the whole file. If the file cannot be read or written, paging continues from memory.
-//! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
+//! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the pager.
 
 use super::queue::{Delivery, DeliveryQueue};
 use super::sent::SentAlerts;
-use super::{Pager, PagerEvent};
 use crate::notice::PageMessage;
+use crate::saved_state::state_directory;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tracing::{error, info};
 use zeta_bft_alerter::AlerterMemory;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -22,7 +22,7 @@ use zeta_bft_host::{clock, files};
 
 const VERSION: u32 = 1;
 /// Maximum file size, in bytes. It is enough for full queues in which every text has the maximum length.
-const MAX_BYTES: u64 = 32 * 1024 * 1024;
+pub const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 
 /// The content of the file that keeps open alerts, undelivered notices and the alerter's memory across restarts.
@@ -52,18 +52,23 @@ impl Spool {
         Self::new(sent.open_pages().cloned().collect(), queue.deliveries_to_save())
     }
 
+    /// Leaves the open alerts out. Without a destination nobody was told of them.
+    pub fn without_alerts(self) -> Self {
+        Self { alerts: Vec::new(), ..self }
+    }
+
     pub fn restore(self, now: Timestamp, sent: &mut SentAlerts, queue: &mut DeliveryQueue) {
         sent.restore(now, self.alerts);
         queue.restore(self.queue);
     }
 
-    pub(super) fn with_memory(self, memory: AlerterMemory) -> Self {
+    pub fn with_memory(self, memory: AlerterMemory) -> Self {
         let boot = if memory.is_empty() { None } else { current_boot_id() };
         Self { boot, memory, ..self }
     }
 
     /// The alerter's saved memory. If it is from an earlier boot, the waits in it are dropped.
-    pub(super) fn memory_to_resume(&self) -> AlerterMemory {
+    pub fn memory_to_resume(&self) -> AlerterMemory {
         let mut memory = self.memory.clone();
         if self.boot != current_boot_id() {
             memory.restart_page_delays();
@@ -72,14 +77,14 @@ impl Spool {
     }
 
     /// Serialises the spool. Returns no bytes if there is nothing to save.
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    pub fn to_bytes(&self) -> Vec<u8> {
         if self.alerts.is_empty() && self.queue.is_empty() && self.memory.is_empty() {
             return Vec::new();
         }
         serde_json::to_vec(self).expect("a spool has a JSON form")
     }
 
-    pub(super) fn parse(bytes: &[u8]) -> io::Result<Self> {
+    pub fn parse(bytes: &[u8]) -> io::Result<Self> {
         #[derive(Deserialize)]
         struct Header {
             version: u32,
@@ -91,13 +96,24 @@ impl Spool {
     }
 }
 
-pub(super) fn spool_path(paths: &Paths) -> PathBuf {
-    paths.state().join("warden/pages.json")
+/// Where releases up to 0.9.0, in which the warden paged, kept the spool. If both files exist, the first is the newer.
+pub fn wardens_files(paths: &Paths) -> [PathBuf; 2] {
+    [paths.run(), paths.state()].map(|directory| directory.join("warden/pages.json"))
 }
 
-/// Where the spool goes while [`spool_path`] cannot be written. If this file exists, it is the newer one.
-pub(super) fn spare_path(paths: &Paths) -> PathBuf {
-    paths.run().join("warden/pages.json")
+/// Takes the page about a warden that is down from the file in which releases up to 0.9.0 kept it.
+fn take_warden_down_file(paths: &Paths) -> Option<Spool> {
+    #[derive(Deserialize)]
+    struct Saved {
+        page: Option<PageMessage>,
+        queue: Vec<Delivery>,
+    }
+
+    let files = [&paths.run().join("page"), state_directory(paths)].map(|directory| directory.join("warden-down.json"));
+    let bytes = files.iter().find_map(|file| files::read_regular(file, MAX_BYTES).ok())?;
+    let Saved { page, queue } = serde_json::from_slice(&bytes).ok()?;
+    files.iter().for_each(|file| drop(files::remove(file)));
+    Some(Spool::new(page.into_iter().collect(), queue))
 }
 
 /// Writes `bytes` to `file`, or to `spare` if that fails. No bytes remove the file. Returns the result for `file`.
@@ -123,16 +139,16 @@ fn load(file: &Path) -> Option<Spool> {
     }
 }
 
-/// Loads the spool file, then rewrites it whenever `contents` changes, until the sender is dropped.
-pub(super) async fn load_and_keep_saved(
-    file: PathBuf,
-    spare: PathBuf,
-    pager: Pager,
-    mut contents: watch::Receiver<Vec<u8>>,
-) {
+/// Sends the saved spool to `loaded`, and then rewrites it whenever `contents` changes, until the sender is dropped.
+pub async fn load_and_keep_saved(paths: Paths, loaded: oneshot::Sender<Spool>, mut contents: watch::Receiver<Vec<u8>>) {
+    let file = state_directory(&paths).join("pages.json");
+    // The spool goes here while `file` cannot be written. If this one exists, it is the newer.
+    let spare = paths.run().join("page/pages.json");
+
     let files = [spare.clone(), file.clone()];
-    let loaded = tokio::task::spawn_blocking(move || files.iter().find_map(|path| load(path))).await.ok().flatten();
-    pager.send(PagerEvent::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
+    let read = move || files.iter().find_map(|path| load(path)).or_else(|| take_warden_down_file(&paths));
+    let spool = tokio::task::spawn_blocking(read).await.ok().flatten();
+    let _ = loaded.send(spool.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new())));
 
     let mut is_failing = false;
     loop {

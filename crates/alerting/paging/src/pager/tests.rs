@@ -1,6 +1,7 @@
 mod acks;
 pub(crate) mod incidents;
 pub(super) mod released;
+mod storms;
 
 use super::heartbeat::{HeartbeatOutcome, HeartbeatSchedule};
 use super::queue::{DeliveryQueue, MAX_WAITING};
@@ -19,6 +20,18 @@ const SPOOL_V1: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"environment"
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_secs(seconds)
+}
+
+impl DeliveryQueue {
+    /// The next message, which must be of one notice.
+    fn take_one(&mut self, now: Timestamp) -> Option<Notice> {
+        let [notice] = self.take_due(now)?.try_into().unwrap();
+        Some(notice)
+    }
+}
+
+pub(crate) fn pause_for(seconds: u64) -> DeliveryError {
+    DeliveryError { reason: "HTTP 429".into(), retry: RetryAdvice::after(Duration::from_secs(seconds)) }
 }
 
 fn blocked(reason: Reason) -> Topic {
@@ -41,7 +54,7 @@ fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
     let raised = sent.record_page(at(0), PageMessage { started_ms: 7, ..page("a") });
     assert_eq!([299, 300, 301].map(|second| sent.take_refreshes(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
-    let notice = queue.take_due(at(300)).unwrap();
+    let notice = queue.take_one(at(300)).unwrap();
     assert_eq!((notice.destination, notice.started_ms, queue.deliveries_to_save().len()), (Alertmanager(0), 7, 0));
     queue.record_attempt(at(300), 0, &notice, Err("down".into()));
     assert_eq!((queue.undelivered().count, queue.next_attempt_time()), (0, None));
@@ -54,7 +67,7 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
     let mut webhook = Vec::new();
     let mut command = 0;
     while let Some(now) = queue.next_attempt_time() {
-        let notice = queue.take_due(now).unwrap();
+        let notice = queue.take_one(now).unwrap();
         let second = now.saturating_since(Timestamp::ZERO).as_secs();
         let dead = notice.destination == Webhook;
         if dead {
@@ -72,7 +85,7 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
 fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
-    let notice = queue.take_due(at(0)).unwrap();
+    let notice = queue.take_one(at(0)).unwrap();
     queue.record_attempt(at(0), 0, &notice, Err("down".into()));
 
     let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(minutes * 60_000, to, Duration::from_mins(10));
@@ -91,7 +104,7 @@ fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_fo
     queue.push(0, &page("a"), &[Webhook]);
     while let Some(now) = queue.next_attempt_time() {
         assert_eq!(queue.undelivered().count, u32::from(!attempts.is_empty()));
-        let notice = queue.take_due(now).unwrap();
+        let notice = queue.take_one(now).unwrap();
         let second = now.saturating_since(Timestamp::ZERO).as_secs();
         attempts.push(second);
         queue.record_attempt(now, second * 1000, &notice, rejected());
@@ -104,26 +117,26 @@ fn a_rejected_page_that_is_raised_again_stays_queued_without_delaying_its_resolu
     let mut queue = DeliveryQueue::default();
     let mut reject = |message: PageMessage| {
         queue.push(0, &message, &[Webhook]);
-        let notice = queue.take_due(at(0)).unwrap();
+        let notice = queue.take_one(at(0)).unwrap();
         queue.record_attempt(at(0), 0, &notice, rejected());
         queue.deliveries_to_save().len()
     };
     assert!((0..20).all(|_| reject(page("a")) == 1));
     assert_eq!(reject(resolved("a")), 1);
-    assert_eq!(queue.take_due(at(0)).unwrap().status(), "resolved");
+    assert_eq!(queue.take_one(at(0)).unwrap().status(), "resolved");
 }
 
 #[test]
 fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
-    let notice = queue.take_due(at(0)).unwrap();
-    queue.record_attempt(at(0), 0, &notice, Err(DeliveryError::from_line("[retry-after 90] HTTP 429")));
+    let notice = queue.take_one(at(0)).unwrap();
+    queue.record_attempt(at(0), 0, &notice, Err(pause_for(90)));
     queue.push(0, &page("b"), &[Webhook, Program]);
-    assert_eq!(queue.take_due(at(1)).unwrap().destination, Program);
-    assert_eq!((queue.take_due(at(89)), queue.next_attempt_time()), (None, Some(at(90))));
+    assert_eq!(queue.take_one(at(1)).unwrap().destination, Program);
+    assert_eq!((queue.take_one(at(89)), queue.next_attempt_time()), (None, Some(at(90))));
     queue.resume_destination(Webhook);
-    assert!(queue.take_due(at(2)).is_some());
+    assert!(queue.take_one(at(2)).is_some());
 }
 
 #[test]
@@ -145,13 +158,13 @@ fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
     let mut heartbeat = HeartbeatSchedule::default();
     let interval = Some(Duration::from_secs(60));
     assert!(!heartbeat.try_start(at(0), None));
-    let failed = |line| HeartbeatOutcome::Failed(DeliveryError::from_line(line));
+    let failed = |why: &str| HeartbeatOutcome::Failed(why.into());
     let outcomes = [
-        HeartbeatOutcome::Withheld("w"),
+        HeartbeatOutcome::Withheld("w".into()),
         HeartbeatOutcome::Sent,
         failed("x"),
         failed("x"),
-        failed("[retry-after 100] x"),
+        HeartbeatOutcome::Failed(pause_for(100)),
         HeartbeatOutcome::Sent,
     ];
     let starts = outcomes.map(|outcome| {
@@ -168,14 +181,14 @@ fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
 fn notices_are_ordered_per_topic_and_repeated_pages_are_merged() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
-    let first = queue.take_due(at(0)).unwrap();
+    let first = queue.take_one(at(0)).unwrap();
     queue.record_attempt(at(0), 0, &first, Err("down".into()));
     for message in [page("a"), resolved("a"), page("b")] {
         queue.push(0, &message, &[Webhook]);
     }
     assert_eq!(queue.undelivered().count, 3);
     let mut sent = Vec::new();
-    while let Some(notice) = queue.take_due(at(0)) {
+    while let Some(notice) = queue.take_one(at(0)) {
         queue.record_attempt(at(0), 0, &notice, Ok(()));
         sent.push(format!("{} {}", notice.text, notice.status()));
     }
@@ -202,7 +215,7 @@ fn a_saved_page_queue_of_version_1_is_read_and_another_version_is_refused() {
     let mut queue = DeliveryQueue::default();
     queue.restore(spool.queue);
     assert_eq!(queue.undelivered().destinations[0].error, "HTTP 503");
-    assert_eq!(queue.take_due(at(0)).unwrap().topic, blocked(Reason::Quota));
+    assert_eq!(queue.take_one(at(0)).unwrap().topic, blocked(Reason::Quota));
     assert!(Spool::parse(br#"{"version":2}"#).unwrap_err().to_string().contains("version 2"));
 }
 
@@ -214,7 +227,7 @@ proptest! {
             let mut queue = DeliveryQueue::default();
             queue.restore(spool.queue);
             queue.push(1, &page("a"), &[Program]);
-            prop_assert!(queue.undelivered().count <= 2 && queue.take_due(at(0)).is_some());
+            prop_assert!(queue.undelivered().count <= 2 && queue.take_one(at(0)).is_some());
         }
     }
 }
@@ -225,16 +238,16 @@ fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
     queue.push(0, &page("a"), &[Webhook]);
     queue.push_update(0, &PageMessage { diagnosis: Some("d".into()), ..page("a") }, &[Webhook]);
 
-    let first = queue.take_due(at(0)).unwrap();
+    let first = queue.take_one(at(0)).unwrap();
     assert_eq!((first.is_update, &first.diagnosis), (false, &None));
     queue.record_attempt(at(0), 0, &first, Err(DeliveryError { reason: "404".into(), retry: RetryAdvice::Rejected }));
-    assert_eq!(queue.take_due(at(1)), None);
-    assert_eq!(queue.take_due(at(10)).unwrap(), first);
+    assert_eq!(queue.take_one(at(1)), None);
+    assert_eq!(queue.take_one(at(10)).unwrap(), first);
     queue.record_attempt(at(10), 0, &first, Ok(()));
 
-    let update = queue.take_due(at(10)).unwrap();
+    let update = queue.take_one(at(10)).unwrap();
     assert!(update.is_update && update.id != first.id);
     queue.record_attempt(at(10), 0, &update, Err("503".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
-    assert_eq!(queue.take_due(at(10)).unwrap().status(), "resolved");
+    assert_eq!(queue.take_one(at(10)).unwrap().status(), "resolved");
 }

@@ -17,7 +17,7 @@ use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, connect, read_body};
 
 const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
 /// Maximum bytes of a response's body that are read.
-const MAX_BODY: usize = 4096;
+const MAX_BODY: usize = 32 * 1024;
 /// Maximum time spent reading a response's body.
 const BODY_LIMIT: Duration = Duration::from_secs(1);
 
@@ -25,6 +25,8 @@ pub(super) struct HttpRequest {
     pub(super) url: Url,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: RequestBody,
+    /// The topic to which ntfy must say that it has published.
+    pub(super) ntfy_topic: Option<String>,
 }
 
 pub(super) enum RequestBody {
@@ -37,7 +39,7 @@ pub(super) enum RequestBody {
 /// Sends a page, or a heartbeat to an external monitor. A 2xx status means success, except that Healthchecks.io reports
 /// some errors in the body of a 200. Error messages never include any part of the URL.
 pub(super) async fn send(
-    HttpRequest { url, headers, body }: HttpRequest,
+    HttpRequest { url, headers, body, ntfy_topic }: HttpRequest,
     ca: Option<&Path>,
 ) -> Result<(), DeliveryError> {
     let (method, content_type, body) = match body {
@@ -77,9 +79,20 @@ pub(super) async fn send(
     let mut connection = connection.map_err(invalid)?;
     let (head, body) = connection.send(request).await.map_err(invalid)?.into_parts();
 
-    let needs_body = is_heartbeat || head.status == StatusCode::TOO_MANY_REQUESTS;
+    let needs_body = is_heartbeat || ntfy_topic.is_some() || head.status == StatusCode::TOO_MANY_REQUESTS;
     let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.bytes } else { Vec::new() };
-    check_response(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)
+    check_response(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)?;
+    ntfy_topic.map_or(Ok(()), |topic| check_ntfy_topic(&topic, &body))
+}
+
+/// ntfy takes the first part of a longer path for the topic, and reports success.
+pub(super) fn check_ntfy_topic(expected: &str, body: &[u8]) -> Result<(), DeliveryError> {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    if answer["topic"].as_str().is_none_or(|topic| topic == expected) {
+        return Ok(());
+    }
+    let reason = "ntfy has published it to another topic than the URL ends with; the path must be only the topic";
+    Err(DeliveryError { reason: reason.into(), retry: RetryAdvice::Rejected })
 }
 
 /// Decides whether a response means success. If not, the error has advice for the operator, and says how to retry.
@@ -98,7 +111,7 @@ pub(super) fn check_response(status: StatusCode, retry_after: Option<&str>, body
     // Request Timeout, Too Early and Too Many Requests.
     let is_transient = [408, 425, 429].contains(&status.as_u16());
     let retry = match requested_pause(retry_after, body) {
-        Some(pause) => RetryAdvice::After(pause),
+        Some(pause) => RetryAdvice::after(pause),
         None if status.is_client_error() && !is_transient => RetryAdvice::Rejected,
         None => RetryAdvice::Soon,
     };

@@ -1,71 +1,71 @@
 //! Runs the operator's page command.
+//!
+//! Each attempt has a [`runner`] process of its own, which can tell the command's descendants from those of another.
+
+pub mod runner;
 
 use super::PageOrigin;
-use super::secret::SecretFile;
-use crate::destination::Destination;
-use crate::notice::{self, DeliveryError, Notice, RetryAdvice, Topic};
-use std::io;
-use std::process::{Command, Stdio};
-use std::time::Duration;
-use zeta_bft_backend::page::CommandSettings;
-use zeta_bft_host::output_tail::OutputTail;
-use zeta_bft_host::paths::Paths;
+use crate::notice::{self, DeliveryError, Notice, Topic};
+use crate::settings::CommandSettings;
+use runner::CommandAttempt;
+use std::process::Stdio;
+use tokio::io::BufReader;
+use zeta_bft_host::paths::{Paths, ServiceManager};
+use zeta_bft_host::socket::{self, LineError};
 
 /// Runs the page command once, with the details of `notice` in its environment. It fails unless the command exits with
 /// status 0 within its time limit.
 pub(super) async fn run(
-    settings: &CommandSettings,
     paths: &Paths,
+    settings: &CommandSettings,
+    token: &[u8],
     origin: PageOrigin<'_>,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
-    let (program, args) = settings.argv.split_first().ok_or("the page command is empty")?;
     // Every local user can read a process's arguments, so this one quotes nothing.
     let Notice { topic, .. } = notice;
     let summary = format!("{}: {}: {} ({})", origin.node, topic.subject_or_node(), topic.cause, notice.status());
-    let mut command = Command::new(program);
-    command.args(args).arg(summary).stdin(Stdio::null());
-    command.env("ZETA_BFT_PAGE_TEXT", notice.full_text());
-    command.env("ZETA_BFT_PAGE_CAUSE", notice.topic.cause.as_str());
-    command.env("ZETA_BFT_PAGE_SUBJECT", notice.topic.subject_or_node());
-    command.env("ZETA_BFT_PAGE_NODE", origin.node);
-    command.env("ZETA_BFT_PAGE_KEY", problem_key(origin, &notice.topic));
-    command.env("ZETA_BFT_PAGE_STATUS", notice.status());
-    command.env("ZETA_BFT_PAGE_UPDATE", if notice.is_update { "1" } else { "" });
-    command.env("ZETA_BFT_PAGE_DIAGNOSIS", notice.diagnosis.as_deref().unwrap_or_default());
-    command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
-    command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
-    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::format_rfc3339(notice.started_ms));
-    command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
+    let variables = [
+        ("TEXT", &notice.full_text()[..]),
+        ("CAUSE", topic.cause.as_str()),
+        ("SUBJECT", topic.subject_or_node()),
+        ("NODE", origin.node),
+        ("KEY", &problem_key(origin, topic)),
+        ("STATUS", notice.status()),
+        ("UPDATE", if notice.is_update { "1" } else { "" }),
+        ("DIAGNOSIS", notice.diagnosis.as_deref().unwrap_or_default()),
+        ("SEVERITY", notice.severity()),
+        ("REASON", topic.reason.as_deref().unwrap_or_default()),
+        ("STARTED_AT", &notice::format_rfc3339(notice.started_ms)),
+    ]
+    .map(|(name, value)| (format!("ZETA_BFT_PAGE_{name}"), value.to_owned()));
 
-    let (mut child, output) =
-        spawn_with_output(command).map_err(|error| format!("cannot run the page command {program}: {error}"))?;
-    match tokio::time::timeout(settings.limit, child.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(DeliveryError {
-            reason: format!("the page command failed: {status}"),
-            retry: retry_advice(&output.finish().await),
-        }),
-        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}").into()),
-        Err(_) => Err(format!(
-            "the page command timed out after {} and was killed",
-            humantime::format_duration(settings.limit)
-        )
-        .into()),
+    let attempt = CommandAttempt {
+        argv: settings.argv.iter().cloned().chain([summary]).collect(),
+        environment: variables.into(),
+        token: token.to_vec(),
+        limit: settings.limit,
+        limits_tasks: ServiceManager::for_paths(paths) == ServiceManager::Systemd,
+    };
+    match ask_runner(&attempt).await {
+        Ok(Some(result)) => result,
+        Ok(None) => Err("the page command was killed".into()),
+        Err(error) => Err(format!("cannot run the page command: {error}").into()),
     }
 }
 
-fn spawn_with_output(mut command: Command) -> io::Result<(tokio::process::Child, OutputTail)> {
-    let (reader, writer) = io::pipe()?;
-    command.stdout(writer);
-    let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
-    Ok((child, OutputTail::collect(reader)?))
-}
+/// Starts a runner, and waits for its answer. `None` if it has died.
+async fn ask_runner(attempt: &CommandAttempt) -> Result<Option<Result<(), DeliveryError>>, LineError> {
+    // This path still works after an upgrade has replaced the program.
+    let mut command = tokio::process::Command::new("/proc/self/exe");
+    command.arg0("zeta-bft").args(runner::ARGUMENTS).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn()?;
+    let (Some(mut input), Some(output)) = (child.stdin.take(), child.stdout.take()) else { return Ok(None) };
 
-/// How to retry a command that failed. It can ask for a pause by ending its output with `retry-after SECONDS`.
-fn retry_advice(output: &str) -> RetryAdvice {
-    let seconds = output.lines().next_back().and_then(|line| line.strip_prefix("retry-after ")?.parse().ok());
-    seconds.map_or(RetryAdvice::Soon, |seconds| RetryAdvice::After(Duration::from_secs(seconds)))
+    socket::write_line(&mut input, attempt).await?;
+    let answer = socket::read_line(&mut BufReader::new(output)).await;
+    child.wait().await?;
+    answer
 }
 
 /// The key that all pages about one problem, and its resolved notice, share. An outage keeps it when its cause changes.

@@ -56,6 +56,7 @@ pub(super) fn build_request(
     mut token: Option<String>,
 ) -> Result<HttpRequest, &'static str> {
     let mut headers = Vec::new();
+    let mut ntfy_topic = None;
     let body = match notice.destination {
         Destination::Alertmanager(_) => {
             let prefix = url.path.trim_end_matches('/');
@@ -68,6 +69,7 @@ pub(super) fn build_request(
             if url.path.is_empty() {
                 return Err("must end with a topic, such as /zeta-pages");
             }
+            ntfy_topic = url.path.rsplit('/').next().map(str::to_owned);
 
             let (priority, tag) = match notice.ended_ms {
                 Some(_) => ("default", "white_check_mark"),
@@ -115,7 +117,7 @@ pub(super) fn build_request(
         (None, Some(login)) => headers.push(("authorization", basic_auth_header(login))),
         (None, None) => {}
     }
-    Ok(HttpRequest { url, headers, body })
+    Ok(HttpRequest { url, headers, body, ntfy_topic })
 }
 
 /// Builds the list of alerts for Alertmanager: this page's, and then those of the pages that it has replaced. All have

@@ -1,7 +1,7 @@
 use super::client::{HttpRequest, RequestBody, check_response};
 use super::services::{PageOrigin, build_request};
 use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::{DeliveryError, Notice, RetryAdvice, Topic};
+use crate::notice::{Notice, RetryAdvice, Topic};
 use crate::url::Url;
 use hyper::StatusCode;
 use proptest::prelude::*;
@@ -170,9 +170,7 @@ fn a_commands_key_is_the_same_for_all_causes_of_an_outage_and_differs_for_other_
 fn a_paging_services_http_response_decides_when_the_page_is_retried() {
     let retry = |status, header, body: &str| {
         let failure = check_response(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
-        let received = DeliveryError::from_line(&failure.to_line());
-        assert_eq!(received.reason, failure.reason);
-        Some(received.retry)
+        Some(failure.retry)
     };
 
     let after = |seconds| RetryAdvice::After(Duration::from_secs(seconds));
@@ -254,4 +252,11 @@ fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
     );
     let labels = ended.as_array().unwrap().iter().map(|it| [&it["labels"]["update"], &it["labels"]["severity"]]);
     assert_eq!(json!(Vec::from_iter(labels)), json!([["2", "critical"], ["1", "critical"], [null, "warning"]]));
+}
+
+#[test]
+fn ntfy_must_have_published_to_the_urls_topic_if_it_names_one() {
+    for (answer, is_delivered) in [(r#"{"topic":"zeta-pages"}"#, true), (r#"{"topic":"ntfy"}"#, false), ("OK", true)] {
+        assert_eq!(super::client::check_ntfy_topic("zeta-pages", answer.as_bytes()).is_ok(), is_delivered, "{answer}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Checks `[page]`.
 
+use super::CommandSettings;
 use super::fragment::PageFragment;
 use super::{DestinationAddress, PageSettings, SECRET};
 use crate::destination::{Destination, MAX_ALERTMANAGERS};
@@ -8,7 +9,6 @@ use jiff::civil::Time;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_backend::page::CommandSettings;
 use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
 use zeta_bft_settings::toml_source::{SourceError, SourceLocation};
 

@@ -1,11 +1,11 @@
 //! Lays a page out in lines, for a phone.
 //!
-//! 1. The first line says what is wrong, and quotes as much of the error as fits.
+//! 1. The first line says what is wrong, and quotes the error if all of it fits.
 //! 2. Then follow the evidence, the repairs, the [steps] and the cause's name. Fields that add nothing are left out.
 //! 3. If that makes more than [`MAX_LINES`], the lines before the steps are joined. No step is ever left out, because
 //!    it may warn of another. So advice with many commands takes more lines.
 
-use super::{PageField, PageText, SEPARATOR, markup, steps};
+use super::{PageField, PageText, SEPARATOR, markup, quote, steps};
 use crate::response::{self, LineLabel};
 use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_untrusted as untrusted;
@@ -14,7 +14,7 @@ use zeta_bft_untrusted as untrusted;
 const MAX_FIRST_LINE_CHARS: usize = 100;
 /// The most lines after the first.
 const MAX_LINES: usize = 5;
-/// An error or a headline is not cut to fewer characters than this, because it would then say nothing.
+/// A headline is not cut to fewer characters than this, because it would then say nothing.
 const MIN_PREFIX_CHARS: usize = 20;
 
 /// The parts of an outage's headline.
@@ -39,7 +39,7 @@ pub struct PageLayout<'a> {
 }
 
 impl PageLayout<'_> {
-    fn sanitize(self, text: &str) -> String {
+    pub(super) fn sanitize(self, text: &str) -> String {
         let text = untrusted::printable_line(text);
         if self.makes_links { untrusted::break_links(&text) } else { text }
     }
@@ -80,9 +80,10 @@ impl PageText {
     /// Lays the page out in lines for a phone: the headline with its error, the evidence, the repairs, the steps, and
     /// the cause's name. Fields that would add nothing there are left out.
     pub fn lines(&self, layout: PageLayout<'_>) -> Vec<String> {
-        let (headline, fields) = self.headline_and_fields(layout.cause);
+        let (headline, mut fields) = self.headline_and_fields(layout.cause);
+        let error = take_error(&mut fields);
+        let error = error.as_ref();
         let find_field = |label: &str| fields.iter().find(|field| field.label == label);
-        let error = find_field(LineLabel::Error.as_str()).or(find_field(LineLabel::LastLine.as_str()));
         let has_why = self.parts.as_ref().is_some_and(|parts| parts.why.is_some());
         let (first, mut evidence) = first_line(layout, &headline, if has_why { ", " } else { ": " }, error);
 
@@ -90,7 +91,7 @@ impl PageText {
         let mut last_steps = Vec::new();
         let mut repairs =
             Vec::from_iter(repair_line(find_field(LineLabel::Tried.as_str()), find_field(PageField::REPAIR), layout));
-        for field in fields.iter().filter(|field| Some(*field) != error) {
+        for field in &fields {
             match (LineLabel::from_word(&field.label), field.label.as_str()) {
                 (Some(LineLabel::NextStep), _) => steps.extend(layout.step_lines(Some("Next"), &field.text)),
                 (Some(LineLabel::WayBack), label) | (_, label @ (PageField::RUNBOOK | PageField::ACK)) => {
@@ -112,7 +113,7 @@ impl PageText {
     }
 
     /// The headline without its error, and all fields.
-    fn headline_and_fields(&self, cause: Option<Cause>) -> (String, Vec<PageField>) {
+    pub(super) fn headline_and_fields(&self, cause: Option<Cause>) -> (String, Vec<PageField>) {
         if let Some(HeadlineParts { state, why, fields }) = &self.parts {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             return (format!("{state}{why}"), [&fields[..], &self.fields].concat());
@@ -131,6 +132,14 @@ impl PageText {
     }
 }
 
+/// Removes the field that quotes the error or the last line, and returns it with a shortened quote.
+pub(super) fn take_error(fields: &mut Vec<PageField>) -> Option<PageField> {
+    let position = |label: LineLabel| fields.iter().position(|field| field.label == label.as_str());
+    let index = position(LineLabel::Error).or(position(LineLabel::LastLine))?;
+    let PageField { label, text } = fields.remove(index);
+    Some(PageField { label, text: quote::shorten(&text) })
+}
+
 /// Whether the field `Action` says that a person must act, now or if the problem lasts.
 fn asks_for_person(action: &PageField) -> bool {
     [Attention::Needed, Attention::IfItLasts].iter().any(|attention| attention.text() == action.text)
@@ -144,8 +153,8 @@ fn repair_line(tried: Option<&PageField>, repair: Option<&PageField>, layout: Pa
     }
 }
 
-/// Builds the first line from as much of the headline and the error as fits. Also returns the lines that go below it,
-/// with the rest of the headline and any error that was cut. `separator` precedes the error.
+/// Builds the first line from as much of the headline as fits, and the error if that fits too. Also returns the lines
+/// that go below it, with the rest. `separator` precedes the error.
 fn first_line(
     layout: PageLayout<'_>,
     headline: &str,
@@ -162,19 +171,13 @@ fn first_line(
         None => String::new(),
     };
 
-    let max_chars_with_quote = max_chars.saturating_sub(char_count(&quote).min(MIN_PREFIX_CHARS));
-    let (shown, rest) = split_at_clause(&headline, max_chars_with_quote)
-        .or_else(|| split_at_clause(&headline, max_chars))
-        .unwrap_or_else(|| split_at_word(&headline, max_chars));
+    let (shown, rest) = split_at_clause(&headline, max_chars).unwrap_or_else(|| split_at_word(&headline, max_chars));
     let mut below = Vec::from_iter(rest.map(|rest| format!("Detail: {rest}")));
 
-    let mut first = format!("{}{shown}", layout.headline_prefix);
+    let first = format!("{}{shown}", layout.headline_prefix);
     let chars_left = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(&first));
     if char_count(&quote) <= chars_left {
         return (first + &quote, below);
-    }
-    if chars_left >= MIN_PREFIX_CHARS {
-        first += &format!("{}\"", truncate_with_ellipsis(&quote, chars_left - 1));
     }
     below.extend(error.map(|error| layout.field_line(error)));
     (first, below)

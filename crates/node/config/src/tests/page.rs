@@ -75,7 +75,7 @@ fn each_alertmanager_is_a_page_destination_but_the_heartbeat_is_not() {
 
 #[test]
 fn the_page_unit_and_the_nixos_module_pass_on_every_secret() {
-    let unit = include_str!("../../../../../deploy/systemd/zeta-bft-page@.service");
+    let unit = include_str!("../../../../../deploy/systemd/zeta-bft-pager-secrets@.service");
     let options = include_str!("../../../../../deploy/nixos/options.nix");
     for to in Destination::all() {
         let kinds = [(to != Destination::Program).then_some("url"), to.takes_token().then_some("token")];

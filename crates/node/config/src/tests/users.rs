@@ -55,7 +55,7 @@ fn sharing_a_wrapper_or_agent_uid_needs_allow_shared_uid() {
         (otto("uid = 907\n"), "node.toml: ", "otto and vera/agent both run as uid 907"),
         (otto("uid = 0\n"), "node.toml:7:7: ", "root and otto both run as uid 0"),
         (otto("user = \"zeta-bft-warden\"\n"), "node.toml:7:8: ", "the warden and otto both run as uid 900"),
-        (otto("user = \"zeta-bft-page\"\n"), "node.toml:7:8: ", "the page unit and otto both run as uid 901"),
+        (otto("user = \"zeta-bft-page\"\n"), "node.toml:7:8: ", "the pager and otto both run as uid 901"),
         (
             with("[subjects.\"otto/agent\"]\nuser = \"zeta-otto\"\n"),
             "node.toml:14:8: ",

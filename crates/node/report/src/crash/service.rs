@@ -1,7 +1,7 @@
-//! The crash reader, through which the page unit learns how a run ended: one JSON line in, and one out.
+//! The crash reader, through which the pager learns how a run ended: one JSON line in, and one out.
 //!
-//! The page unit talks to the internet and runs the operator's command, so it may not read the journal. systemd starts
-//! the reader as root for each connection to `zeta-bft-crash.socket`, which only the page unit's user may open.
+//! The pager talks to the internet and runs the operator's command, so it may not read the journal. systemd starts
+//! the reader as root for each connection to `zeta-bft-crash.socket`, which only the pager's user may open.
 
 use super::workloads::{self, WorkloadQuery};
 use super::{CrashDetails, RunQuery};

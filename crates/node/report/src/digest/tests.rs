@@ -46,10 +46,7 @@ fn subject(outages: &[(u64, u64)], action: &str) -> SubjectHistory {
 }
 
 fn record(subjects: impl IntoIterator<Item = (String, SubjectHistory)>) -> OutageRecord {
-    let mut record = OutageRecord::default();
-    record.alive_ms = NOW;
-    record.subjects.extend(subjects);
-    record
+    OutageRecord { alive_ms: NOW, subjects: subjects.into_iter().collect(), ..OutageRecord::default() }
 }
 
 fn persona(name: &str, answer: &str) -> PersonaDay {

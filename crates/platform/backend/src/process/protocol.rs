@@ -63,7 +63,7 @@ pub enum SerialisedAction {
     CopyAside {
         path: String,
     },
-    /// A ladder step that pages the operator. There is nothing to execute, because the warden sends the page itself.
+    /// A ladder step that pages the operator. There is nothing to execute, because the pager sends the page.
     Page,
 }
 

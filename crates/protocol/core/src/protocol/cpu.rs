@@ -34,7 +34,7 @@ pub enum SchedulerState {
 }
 
 /// Why a process could not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SilenceExcuse {
     /// The process got too little CPU time between the two samples. Either it waited for a CPU for at least half of
     /// that period, or it is runnable but ran for less than half.

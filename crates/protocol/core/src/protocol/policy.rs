@@ -35,7 +35,7 @@ impl Mode {
 }
 
 /// What kind of unit a guarded subject is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SubjectKind {
     /// A persona's wrapper unit.
     Wrapper(PersonaId),

@@ -42,7 +42,6 @@ closed_set!(
 pub struct Runbook {
     /// At most 64 characters from `a-z0-9-._`.
     pub name: String,
-    #[serde(with = "subject_name")]
     pub subject: SubjectName,
     /// One line of at most [`Self::MAX_DESCRIPTION`] bytes.
     pub description: String,
@@ -84,17 +83,4 @@ pub(crate) fn reported_fault_or_crash_loop(verdict: &Attestation) -> Option<Faul
 /// Encodes one of this module's types.
 pub fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("these types hold only text, numbers and lists")
-}
-
-mod subject_name {
-    use super::SubjectName;
-    use serde::{Deserialize as _, Deserializer, Serializer, de};
-
-    pub(super) fn serialize<S: Serializer>(name: &SubjectName, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(name.as_str())
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SubjectName, D::Error> {
-        SubjectName::new(&String::deserialize(deserializer)?).map_err(de::Error::custom)
-    }
 }

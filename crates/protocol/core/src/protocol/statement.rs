@@ -269,6 +269,7 @@ closed_set!(
 
 closed_set!(
     /// How an action ended.
+    #[derive(serde::Serialize, serde::Deserialize)]
     ActionOutcome {
         /// The action was carried out. Whether it helped is judged later.
         Ok = "ok",

@@ -50,7 +50,7 @@ macro_rules! instance_counter {
 
 /// Counts the warden's starts. A starting warden first increments the count and writes it to the journal in a BOOT
 /// record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct WardenInstance(pub u32);
 
 instance_counter!(
@@ -69,7 +69,7 @@ instance_counter!(
 pub struct Round(pub u32);
 
 /// The index of a step in a subject's repair ladder, from 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Rung(pub u32);
 
 /// The *voter-set epoch*: a counter that increases whenever a persona is repaired, or an agent is quarantined or

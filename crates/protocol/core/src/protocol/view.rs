@@ -70,7 +70,7 @@ pub struct PersonaStatus {
 }
 
 /// Why repairs of a subject are paused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum HeldBy {
     /// The operator's hold.
     Operator,

@@ -64,7 +64,7 @@ impl UnitContext {
 }
 
 /// What systemd shows of a unit that is not running, beyond its exit status.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum UnitNote {
     /// The last run has ended with this result.
     Failed(RunResult),
@@ -75,7 +75,7 @@ pub enum UnitNote {
 }
 
 /// Why a job that counts as working is not getting its work done.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum JobTrouble {
     /// This timer is meant to repeat, but has no next run.
     TimerElapsed(String),
@@ -90,7 +90,7 @@ impl JobTrouble {
 }
 
 /// The setting by which systemd ends a stage of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum RunLimit {
     /// `TimeoutStartSec=`, which covers the whole run of a oneshot.
     Start,
@@ -101,7 +101,7 @@ pub enum RunLimit {
 }
 
 /// What systemd has yet to finish for a unit that is neither starting nor stopping.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum PendingWork {
     Reload,
     /// A start, stop or reload that waits for another unit's job.
@@ -126,7 +126,7 @@ pub struct PartOfUnit {
 }
 
 /// Why a unit is down, other than a plain crash or a stop by the operator.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum DownCause {
     /// It has not run since the node booted.
     NeverStarted,

@@ -72,7 +72,7 @@ closed_set!(
 );
 
 /// What a service's stop waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum StopStage {
     /// `ExecStop=`.
     ExecStop,
@@ -102,6 +102,7 @@ impl SubState {
 
 closed_set!(
     /// The `Result` of a service. A timer has `success`, `resources` and `start-limit-hit`.
+    #[derive(serde::Serialize, serde::Deserialize)]
     RunResult {
         Success = "success",
         Resources = "resources",

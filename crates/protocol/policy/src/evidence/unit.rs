@@ -29,7 +29,7 @@ pub enum Activity {
 }
 
 /// How the last run of a unit ended (systemd's `Result`, `ExecMainCode`, `ExecMainStatus`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum LastExit {
     /// The unit has not exited, or never ran.
     None,

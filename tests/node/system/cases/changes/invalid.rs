@@ -38,7 +38,7 @@ pub fn a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot(
     node.ask(&["rm", "/etc/zeta-bft/conf.d/private.toml"]);
     node.await_until("that fault is over", || {
         !status().out.contains("private.toml")
-            && !node.sh("grep -q config_invalid /var/lib/zeta-bft/warden/pages.json").ok()
+            && !node.sh("grep -q config_invalid /var/lib/zeta-bft-page/pages.json").ok()
     });
     node.sh("sed -i '1i tick_limt = 1' /etc/zeta-bft/node.toml").expect_ok();
 
@@ -54,7 +54,7 @@ pub fn a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot(
     });
     assert!(status().out.contains("/etc/zeta-bft/node.toml:1 "), "{}", status());
     node.await_until("the page", || {
-        let log = node.exec(&["journalctl", "-o", "cat", "-u", "zeta-bft-page@*"]).out;
+        let log = node.exec(&["journalctl", "-o", "cat", "-u", "zeta-bft-pager"]).out;
         log.lines().any(|line| line.starts_with("page sent:") && line.contains("/etc/zeta-bft/node.toml:1 "))
     });
     node.sh("umask 022; echo 'mode = \"observe\"' >/etc/zeta-bft/conf.d/99-stop.toml").expect_ok();

@@ -8,7 +8,7 @@ use testkit::system::node::{Config, PATIENCE};
 use testkit::system::stage::Stage;
 
 const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '60s'\n";
-const PAGES: &str = "zeta-bft-page@*";
+const PAGES: &str = "zeta-bft-pager";
 
 pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval(
     stage: &'static Stage,

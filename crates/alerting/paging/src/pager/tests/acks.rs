@@ -48,7 +48,7 @@ fn reminders_stop_until_the_acknowledgement_ends_even_across_a_restart() {
     let mut bench = Bench::new();
     Spool::parse(&saved).unwrap().restore(at(0), &mut bench.sent, &mut bench.queue);
     assert_eq!(remind(&mut bench, 99), WITH_OWN_ACK);
-    assert_eq!([99_999, 100_000].map(|now_ms| ack::ack_problems(&bench.sent, now_ms).len()), [1, 0]);
+    assert_eq!([99_999, 100_000].map(|now_ms| ack::acknowledged_pages(&bench.sent, now_ms).len()), [1, 0]);
     assert_eq!(remind(&mut bench, 100), ALL);
 }
 
@@ -89,7 +89,7 @@ fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
         let mut bench = acknowledged();
         bench.page(50, cause, why, severity, since_ms);
         assert_eq!(reached(&mut bench), ALL, "{case}");
-        assert_eq!(ack::ack_problems(&bench.sent, 50_000), [], "{case}");
+        assert_eq!(ack::acknowledged_pages(&bench.sent, 50_000), [], "{case}");
     }
 
     let mut bench = acknowledged();
@@ -140,7 +140,6 @@ fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
     let problem = |kind| Problem::new(kind, Severity::Error, "", "");
     let disk = Problem { key: Some("/srv".into()), ..problem(Cause::Disk) };
     let units = Problem { affected_items: vec!["a.service".into(), "b.service".into()], ..problem(Cause::UnitFailed) };
-    let units = units;
     let listed = [disk, units].map(|problem| problem.to_listed_problem().unwrap());
 
     let mut bench = Bench::new();

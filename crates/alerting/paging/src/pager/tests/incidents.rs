@@ -1,9 +1,9 @@
 //! The way from the alerter's notices to the destinations, and from the problem list to the alerter.
 
 use super::*;
-use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::NoticeDispatcher;
+use crate::settings::PageRoutes;
 use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, AlerterSettings, DuePage, NodeFacts, PageTrigger};
 use zeta_bft_causes::Cause;
 use zeta_bft_outages::ClockReading;
@@ -29,7 +29,7 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn new() -> Self {
         let all = vec![Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
-        let routes = PageRoutes { resolving: all.clone(), all, has_severities: true, ..PageRoutes::default() };
+        let routes = PageRoutes { resolving: all.clone(), all, has_severities: true };
         Self { routes, sent: SentAlerts::default(), queue: DeliveryQueue::default() }
     }
 
@@ -63,7 +63,7 @@ impl Bench {
 
     pub(super) fn deliver(&mut self) -> Vec<Notice> {
         let next = || {
-            let notice = self.queue.take_due(at(0))?;
+            let notice = self.queue.take_one(at(0))?;
             self.queue.record_attempt(at(0), 0, &notice, Ok(()));
             Some(notice)
         };
@@ -104,7 +104,7 @@ fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnos
     let mut bench = Bench::new();
     let mut page = |second, why, since_ms| {
         bench.page(second, "ladder_spent", why, zeta_bft_causes::PageSeverity::Critical, since_ms);
-        bench.sent.set_diagnosis(&[of_db("ladder_spent")].into(), Some("d"));
+        bench.sent.set_diagnosis(&of_db("ladder_spent"), Some("d"));
         bench.deliver().pop().map(|notice| (notice.started_ms, notice.diagnosis.is_some())).unwrap()
     };
 
@@ -137,7 +137,7 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
         bench.page(1, "ladder_spent", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 0);
         bench.deliver();
         bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None, &[]);
-        while let Some(notice) = bench.queue.take_due(at(0)) {
+        while let Some(notice) = bench.queue.take_one(at(0)) {
             bench.queue.record_attempt(at(0), 0, &notice, failure.clone());
         }
 
@@ -164,11 +164,11 @@ fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
 fn a_page_that_waits_behind_its_resolution_knows_when_its_cause_ended() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
-    let first = queue.take_due(at(0)).unwrap();
+    let first = queue.take_one(at(0)).unwrap();
     queue.record_attempt(at(0), 0, &first, Err("down".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
 
-    let late = queue.take_due(at(9)).unwrap();
+    let late = queue.take_one(at(9)).unwrap();
     assert_eq!((first.over_ms, late.over_ms, late.status()), (None, Some(1), "firing"));
 }
 

@@ -1,7 +1,6 @@
 //! Reads the pager's files as releases 0.4.0 to 0.9.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use super::incidents::now;
-use crate::error_digests;
 use crate::notice::PageMessage;
 use crate::pager::sent::SentAlerts;
 use crate::pager::spool::Spool;
@@ -57,6 +56,11 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
 
 /// The warden moves these into its log of outages, and tests that.
 fn remove_imported_waits(memory: &mut serde_json::Value) {
+    let only_waits = |group: &serde_json::Value| {
+        group["group"].get("subject").is_some() && group["told"].is_null() && group.get("resolutions").is_none()
+    };
+    memory.as_array_mut().unwrap().retain(|group| !only_waits(group));
+
     let groups = memory.as_array_mut().unwrap().iter_mut().filter(|group| group["group"].get("subject").is_some());
     for group in groups.map(|group| group.as_object_mut().unwrap()) {
         group.retain(|key, _| !["was_only_unseen", "waiting_since_ms", "spells"].contains(&key.as_str()));
@@ -105,14 +109,19 @@ fn a_released_alert_keeps_its_labels_when_it_pages_again() {
     assert!(!sent.record_page(Timestamp::ZERO, page).has_service_labels);
 }
 
-#[test]
-fn the_digests_of_error_lines_are_read_whole() {
+#[tokio::test]
+async fn a_released_page_about_the_warden_becomes_an_ordinary_alert() {
     let dir = tempfile::tempdir().unwrap();
-    let paths = Paths::below(dir.path());
-    fs::create_dir_all(paths.run().join("page")).unwrap();
-    fs::write(paths.run().join("page/error-digests.json"), recorded("error-digests")).unwrap();
+    let released = recorded("warden-down");
+    fs::write(dir.path().join("warden-down.json"), &released).unwrap();
 
-    let digests = error_digests::load(&paths);
-    assert_whole(&digests, &recorded("error-digests"));
-    assert_eq!(digests.keys().collect::<Vec<_>>(), ["crasher"]);
+    let (loaded, spool) = tokio::sync::oneshot::channel();
+    crate::pager::spool::load_and_keep_saved(Paths::below(dir.path()), loaded, tokio::sync::watch::channel(vec![]).1)
+        .await;
+
+    let spool = spool.await.unwrap();
+    let released: serde_json::Value = serde_json::from_str(&released).unwrap();
+    assert_whole(&spool.alerts[0], &released["page"].to_string());
+    assert_whole(&spool.queue, &released["queue"].to_string());
+    assert!(!dir.path().join("warden-down.json").exists());
 }

@@ -27,7 +27,7 @@ const PER_DAY_WITH_RETRIES: u32 = 320;
 const MIN_COOL_DOWN_AFTER_ABORT: Duration = Duration::from_secs(1);
 
 /// Why the repair budgets allow no further repair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum BudgetSpent {
     #[error("its budget of {capacity} repairs is spent")]
     Subject {

@@ -22,7 +22,6 @@ const MAX_BYTES: usize = 2560;
 /// The warden's request that agents send ballots (their votes on runbooks) for one subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BallotRequest {
-    #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
     /// Keeps stale precondition results from counting. It changes with each fault and after each step, and a result
@@ -43,7 +42,6 @@ pub struct BallotRequest {
 pub struct RunbookBallot {
     /// The digest of the agent's policy.
     pub policy: String,
-    #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
     /// The [`BallotRequest::nonce`] of the warden's request that this ballot answers. It keeps stale precondition

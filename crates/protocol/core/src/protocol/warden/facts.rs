@@ -34,7 +34,7 @@ use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
 /// What the warden knows of its node and of each subject, as of its last step.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct WardenFacts {
     /// The time of the warden's last step.
     pub at: Timestamp,
@@ -62,7 +62,7 @@ impl WardenFacts {
 }
 
 /// Why the journal cannot be written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum JournalFault {
     Damaged(String),
     /// A write has been pending for this long, without an error.
@@ -70,7 +70,7 @@ pub enum JournalFault {
 }
 
 /// Why the warden cannot judge any subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Blindness {
     /// The warden's BOOT record is not on disk.
     Starting,
@@ -79,7 +79,7 @@ pub enum Blindness {
     NoUnitStates,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct SubjectFacts {
     pub name: SubjectName,
     pub kind: SubjectKind,
@@ -153,7 +153,7 @@ impl SubjectFacts {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SubjectHealth {
     /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault.
     Works,
@@ -183,7 +183,7 @@ impl SubjectHealth {
 
 /// A period in which a subject is not shown to work, and the operator has neither held nor stopped it. It continues
 /// across changes of the subject's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Outage {
     pub since: Timestamp,
     /// When the problem began, in Unix milliseconds. It is earlier than `since` after a hold, or if failing ticks led
@@ -196,7 +196,7 @@ pub struct Outage {
 }
 
 /// The restarts that systemd has made by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct AutoRestarts {
     /// systemd's `NRestarts`.
     pub count: u32,
@@ -206,7 +206,7 @@ pub struct AutoRestarts {
 }
 
 /// Whether an agent's vote counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum VoteStatus {
     Counts,
     /// The agent is silent, or has loaded another policy.
@@ -215,7 +215,7 @@ pub enum VoteStatus {
 }
 
 /// What will happen to a subject.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum NextAction {
     /// No repair is due.
     Nothing,
@@ -270,7 +270,7 @@ impl NextAction {
 }
 
 /// Why a subject gets no repair.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RepairObstacle {
     /// A restart would not remove the cause.
     Environment {
@@ -344,7 +344,7 @@ impl RepairObstacle {
 }
 
 /// An event of a repair that the operator should hear of. It is published until the subject works again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Setback {
     /// The journal's position at the time, which tells two events of one kind apart.
     pub serial: u64,
@@ -352,7 +352,7 @@ pub struct Setback {
     pub kind: SetbackKind,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SetbackKind {
     /// The ladder has passed a `page` step that is not its last.
     PageStep,
@@ -371,7 +371,7 @@ pub enum SetbackKind {
 }
 
 /// What became of a failed runbook's step.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum UndoResult {
     Done,
     /// It was not undone, for this reason.

@@ -55,7 +55,7 @@ pub struct FleetReport {
 }
 
 /// The fleet process's latest report.
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default, Hash, serde::Serialize, serde::Deserialize)]
 pub struct FleetFacts {
     /// Before the first report, this is when the warden started.
     pub reported_at: Timestamp,
@@ -68,6 +68,7 @@ pub struct FleetFacts {
 
 crate::protocol::evidence::closed_set!(
     /// The pages that the fleet process may ask for.
+    #[derive(serde::Serialize, serde::Deserialize)]
     FleetCause {
         /// etcd does not answer.
         Unreachable = "fleet_unreachable",
@@ -87,7 +88,7 @@ crate::protocol::evidence::closed_set!(
 );
 
 /// A problem of the fleet that this node should page for.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct FleetAlert {
     pub cause: FleetCause,
     pub text: String,
@@ -98,7 +99,7 @@ pub struct FleetAlert {
 }
 
 /// A node of the fleet that does not report.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct NodeAbsence {
     pub node: String,
     /// When it went missing, in Unix milliseconds.

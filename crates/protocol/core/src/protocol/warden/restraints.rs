@@ -29,7 +29,7 @@ pub(super) struct UnitCircumstances {
 }
 
 /// Why a repair is held back although a quorum would authorise it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Restraint {
     /// A restart would start this unit, which was shut down.
     NeedsStopped(String),

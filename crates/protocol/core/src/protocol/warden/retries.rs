@@ -46,7 +46,7 @@ pub(super) struct Retries {
 }
 
 /// What happens next to a subject whose ladder or budget is spent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RetryOutlook {
     Retry(Timestamp),
     SystemdRestarts(Timestamp),

@@ -10,7 +10,7 @@ use std::time::Duration;
 const DEFAULT_WAIT_LIMIT: Duration = Duration::from_mins(10);
 
 /// A reload or a queued systemd job that is in progress, and how long it may take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ExcusedWait {
     pub pending: PendingWork,
     /// When this warden first saw it.

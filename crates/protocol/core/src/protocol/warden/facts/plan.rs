@@ -18,7 +18,7 @@ use std::time::Duration;
 const FURTHER_STARTS: Duration = Duration::from_secs(180);
 
 /// A repair of k3s that comes later, or the reason why its trial restart does not.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PlannedRepair {
     /// The trial restart is due `at` this time, or is running.
     Restart {
@@ -41,7 +41,7 @@ impl PlannedRepair {
 }
 
 /// Why k3s gets no trial restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RestartBlocker {
     AgentsObject(RestartObjection),
     /// A step has run in this incident.

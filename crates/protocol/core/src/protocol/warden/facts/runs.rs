@@ -15,7 +15,7 @@ const LOOP_ENDS_AFTER: Duration = MAX_LOOP_RUN.saturating_mul(2);
 const MIN_WORKING_RUN: Duration = Duration::from_secs(10);
 
 /// How one unit's recent runs have ended.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct RunHistory {
     /// When the unit first ran after its last crash or stop.
     running_since: Option<Timestamp>,

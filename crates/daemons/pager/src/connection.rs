@@ -1,0 +1,77 @@
+//! Keeps the pager connected to the warden.
+
+use crate::event::Event;
+use std::io;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_paging::link::{Link, PagerMessage, SILENCE_LIMIT, WardenMessage};
+
+const RETRY: Duration = Duration::from_millis(500);
+
+/// What the connection shows of the warden.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Contact {
+    /// When the present warden last sent a survey.
+    surveyed_at: Option<Timestamp>,
+    /// When the pager reached the present warden, if the one before had crashed.
+    pub(crate) returned_at: Option<Timestamp>,
+}
+
+impl Contact {
+    pub(crate) fn is_heard(self, now: Timestamp) -> bool {
+        self.surveyed_at.is_some_and(|at| now.saturating_since(at) < SILENCE_LIMIT)
+    }
+}
+
+/// Passes messages between the warden and the event loop, and connects again whenever the warden has gone.
+pub(crate) async fn run(
+    paths: Paths,
+    contact: watch::Sender<Contact>,
+    events: mpsc::UnboundedSender<Event>,
+    mut outbox: mpsc::UnboundedReceiver<PagerMessage>,
+) {
+    let mut has_crashed = false;
+    loop {
+        if let Ok(link) = Link::connect(&paths).await {
+            // These were meant for the previous warden.
+            while outbox.try_recv().is_ok() {}
+            contact.send_replace(Contact { surveyed_at: None, returned_at: has_crashed.then(clock::now) });
+            let _ = events.send(Event::Connected);
+
+            let ended = exchange(link, &contact, &events, &mut outbox).await;
+            contact.send_replace(Contact::default());
+            has_crashed = ended.is_err();
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Serves one connection. It ends without an error only if the warden says that it stops.
+async fn exchange(
+    mut link: Link,
+    contact: &watch::Sender<Contact>,
+    events: &mpsc::UnboundedSender<Event>,
+    outbox: &mut mpsc::UnboundedReceiver<PagerMessage>,
+) -> io::Result<()> {
+    loop {
+        let message = tokio::select! {
+            biased;
+            message = link.receive() => message?,
+            Some(message) = outbox.recv() => {
+                // The next read shows whether the warden has stopped or crashed.
+                let _ = link.send(&message).await;
+                continue;
+            }
+        };
+
+        match message {
+            WardenMessage::Stopping => return Ok(()),
+            WardenMessage::Survey(_) => contact.send_modify(|contact| contact.surveyed_at = Some(clock::now())),
+            WardenMessage::HandOver(_) | WardenMessage::Order(..) => {}
+        }
+        let _ = events.send(Event::FromWarden(message));
+    }
+}

@@ -1,0 +1,203 @@
+//! Makes one attempt at a message: writes its text, and sends it.
+//!
+//! A page's details are gathered once for all the destinations that are tried together. That happens on another thread,
+//! so a source that hangs delays nothing else. A page without details goes out with the text that it was queued with.
+
+use crate::secrets::{self, SecretStore};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::task::JoinSet;
+use zeta_bft_alerter::ErrorDigest;
+use zeta_bft_causes::Cause;
+use zeta_bft_config::Settings;
+use zeta_bft_host::clock;
+use zeta_bft_net::v1::SubjectView;
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::digest::ATTEMPT_LIMIT;
+use zeta_bft_paging::notice::{DeliveryError, Notice};
+use zeta_bft_paging::send::{self, Secrets};
+use zeta_bft_paging::settings::DestinationAddress;
+use zeta_bft_report::digest::DailyDigest;
+use zeta_bft_report::{error_watch, page};
+use zeta_bft_status::page_text::PageText;
+use zeta_bft_untrusted as untrusted;
+
+/// How long each source of details may take to answer, and how long all of a page's may take.
+const SOURCE_LIMIT: Duration = Duration::from_secs(2);
+const DETAILS_LIMIT: Duration = Duration::from_secs(20);
+const MAX_READERS: usize = 8;
+/// How long a page waits for newer secrets, and the age up to which it does not ask for any.
+const SECRETS_PATIENCE: Duration = Duration::from_secs(3);
+const SECRETS_AGE: Duration = Duration::from_secs(1);
+/// A secret heartbeat URL is read again for every tenth heartbeat, because each read starts a unit.
+const HEARTBEATS_PER_READ: u32 = 10;
+
+/// Delivers messages. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Courier(Arc<CourierState>);
+
+struct CourierState {
+    settings: watch::Receiver<Arc<Settings>>,
+    secrets: Arc<SecretStore>,
+    readers: Arc<Semaphore>,
+    /// The texts of the pages that are being sent, by id.
+    texts: Mutex<BTreeMap<u64, Weak<OnceCell<PageText>>>>,
+    /// The latest error line of each subject that has paged.
+    error_lines: watch::Sender<BTreeMap<String, ErrorDigest>>,
+}
+
+impl Courier {
+    pub(crate) fn new(settings: watch::Receiver<Arc<Settings>>) -> Self {
+        let secrets = SecretStore::new(settings.borrow().paths.clone());
+        let readers = Arc::new(Semaphore::new(MAX_READERS));
+        Self(Arc::new(CourierState {
+            settings,
+            secrets,
+            readers,
+            texts: Mutex::default(),
+            error_lines: watch::Sender::default(),
+        }))
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.0.settings.borrow())
+    }
+
+    pub(crate) fn error_lines(&self) -> BTreeMap<String, ErrorDigest> {
+        self.0.error_lines.borrow().clone()
+    }
+
+    /// Reads the secrets again, in the background.
+    pub(crate) fn refresh_secrets(&self) {
+        tokio::spawn(Arc::clone(&self.0.secrets).refresh(SECRETS_AGE));
+    }
+
+    /// Waits until the secrets are those of this moment, or cannot be read.
+    pub(crate) async fn await_present_secrets(&self) {
+        self.0.secrets.fresh(Duration::ZERO, secrets::READ_LIMIT).await;
+    }
+
+    /// Sends `notices`, which are all for one destination, in one message.
+    pub(crate) async fn deliver(self, notices: Vec<Notice>) -> Result<(), DeliveryError> {
+        let (message, secrets) =
+            tokio::join!(self.write_message(notices), self.0.secrets.fresh(SECRETS_AGE, SECRETS_PATIENCE));
+        self.send(&message?, &secrets).await
+    }
+
+    pub(crate) async fn send_heartbeat(&self) -> Result<(), DeliveryError> {
+        let page = &self.settings().page;
+        let notice = Notice::one_off(Destination::Heartbeat, Cause::Heartbeat, "", clock::unix_ms());
+        let Some(DestinationAddress::Secret { .. }) = page.addresses.get(&Destination::Heartbeat) else {
+            return self.send(&notice, &Secrets::default()).await;
+        };
+
+        let max_age = page.heartbeat_interval.unwrap_or_default().saturating_mul(HEARTBEATS_PER_READ);
+        let result = self.send(&notice, &*self.0.secrets.fresh(max_age, SECRETS_PATIENCE).await).await;
+        result.inspect_err(|_| self.refresh_secrets())
+    }
+
+    async fn send(&self, notice: &Notice, secrets: &Secrets) -> Result<(), DeliveryError> {
+        let node = self.settings();
+        let origin = send::PageOrigin { cluster: node.cluster.as_str(), node: node.node.as_str() };
+        let result = send::deliver(&node.paths, &node.page, secrets, origin, notice).await;
+        result.map_err(|failure| DeliveryError { reason: untrusted::safe_line(&failure.reason), ..failure })
+    }
+
+    /// The notice to send, with its final text.
+    async fn write_message(&self, notices: Vec<Notice>) -> Result<Notice, DeliveryError> {
+        if let [notice] = &notices[..]
+            && notice.is_digest()
+        {
+            return self.write_digest(notice.clone()).await;
+        }
+
+        let mut writers = JoinSet::new();
+        for (position, mut notice) in notices.into_iter().enumerate() {
+            notice.diagnosis = notice.diagnosis.as_deref().map(page::mask_joined_fields);
+            let courier = self.clone();
+            writers.spawn(async move { (position, (notice.clone(), courier.write_text(notice).await)) });
+        }
+        let mut written: Vec<_> = BTreeMap::from_iter(writers.join_all().await).into_values().collect();
+
+        let node = &self.settings().node;
+        let message = match written.len() {
+            1 => written.pop().map(|(notice, text)| notice.with_final_text(node.as_str(), text)),
+            _ => Notice::joined(node.as_str(), &written),
+        };
+        Ok(message.ok_or("there is nothing to send")?)
+    }
+
+    /// Collects the daily digest, and shortens it to what the notice's destination accepts.
+    async fn write_digest(&self, notice: Notice) -> Result<Notice, DeliveryError> {
+        let settings = self.settings();
+        let Notice { destination, started_ms, .. } = notice;
+        let write = async move || {
+            DailyDigest::collect(&settings, started_ms, SOURCE_LIMIT)
+                .await
+                .render(|text| send::digest_fits(destination, text))
+        };
+        let text = self.read_apart(ATTEMPT_LIMIT, write).await.ok_or("the digest was not written in time")?;
+        Ok(Notice { text, ..notice })
+    }
+
+    async fn write_text(&self, notice: Notice) -> PageText {
+        if let Some(ended_ms) = notice.ended_ms {
+            return page::resolved_text(&notice, ended_ms, page::removal_reason(&notice, &self.settings()));
+        }
+        if notice.is_bare_update() {
+            return page::headline(&notice).as_str().into();
+        }
+        self.shared_text(notice.id).get_or_init(|| self.complete_page(notice)).await.clone()
+    }
+
+    /// The place for the text of the page `id`, which is shared while any attempt waits for it.
+    fn shared_text(&self, id: u64) -> Arc<OnceCell<PageText>> {
+        let mut texts = self.0.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        texts.retain(|_, text| text.strong_count() > 0);
+        let text = texts.get(&id).and_then(Weak::upgrade).unwrap_or_default();
+        texts.insert(id, Arc::downgrade(&text));
+        text
+    }
+
+    async fn complete_page(&self, notice: Notice) -> PageText {
+        let queued = page::queued_text(&notice);
+        let subject = notice.topic.subject.clone();
+        let settings = self.settings();
+        let complete = async move || page::complete_page(&settings, &notice, SOURCE_LIMIT).await;
+
+        let Some((text, quoted_line)) = self.read_apart(DETAILS_LIMIT, complete).await else { return queued };
+        self.0.error_lines.send_modify(|lines| lines.extend(subject.zip(quoted_line)));
+        text
+    }
+
+    /// Reads the error lines of these subjects, so that the alerter notices a change of cause.
+    pub(crate) async fn read_error_lines(self, subjects: Vec<(SubjectView, Option<u64>)>) {
+        for (subject, since_ms) in subjects {
+            let settings = self.settings();
+            let name = subject.name.clone();
+            let read = async move || error_watch::read_error_line(&settings, &subject, since_ms).await;
+            let line = self.read_apart(DETAILS_LIMIT, read).await.flatten();
+            self.0.error_lines.send_modify(|lines| lines.extend(line.map(|line| (name, line))));
+        }
+    }
+
+    /// Runs `read` on a thread of its own, because it reads files. `None` if it has not finished within `limit`.
+    async fn read_apart<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        read: impl AsyncFnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let finished = async {
+            let permit = Arc::clone(&self.0.readers).acquire_owned().await;
+            let work = move || {
+                let _permit = permit;
+                Handle::current().block_on(read())
+            };
+            tokio::task::spawn_blocking(work).await.ok()
+        };
+        tokio::time::timeout(limit, finished).await.ok()?
+    }
+}

@@ -1,0 +1,22 @@
+//! What the pager's tasks tell its event loop.
+
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::link::WardenMessage;
+use zeta_bft_paging::notice::{DeliveryError, Notice};
+use zeta_bft_paging::pager::Spool;
+use zeta_bft_paging::pager::heartbeat::HeartbeatOutcome;
+use zeta_bft_status::problems::Problem;
+
+pub(crate) enum Event {
+    /// The messages that follow come from a new warden.
+    Connected,
+    FromWarden(WardenMessage),
+    /// The result of a check of the warden: its problem, if it has been down for long enough to page.
+    WardenChecked(Option<Box<Problem>>),
+    /// The saved spool, if it was read late.
+    Loaded(Spool),
+    Attempted(Vec<Notice>, Result<(), DeliveryError>),
+    Heartbeat(HeartbeatOutcome),
+    /// A test page reached this destination.
+    Reachable(Destination),
+}

@@ -1,0 +1,59 @@
+//! Turns the node's settings and the warden's survey into the alerter's inputs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_alerter::{AlerterSettings, ErrorDigest, NodeFacts};
+use zeta_bft_causes::Cause;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_host::paths::ServiceManager;
+use zeta_bft_paging::link::NodeSurvey;
+use zeta_bft_paging::pager::SentAlerts;
+use zeta_bft_status::problems::Problem;
+use zeta_bft_status::site::is_declared_stopped;
+
+/// How long systemd may need to start all units on a slow machine.
+const BOOT_TIME: Duration = Duration::from_secs(120);
+
+pub(crate) fn alerter_settings(settings: &Settings) -> AlerterSettings {
+    let preventive = settings.runbooks.iter().map(|settings| &settings.runbook).filter(|runbook| runbook.preventive);
+    let manual =
+        preventive.filter(|runbook| runbook.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
+
+    AlerterSettings {
+        timing: settings.policy.timing,
+        has_fixed_repeats: settings.has_fixed_repeats,
+        boot_time: match ServiceManager::for_paths(&settings.paths) {
+            ServiceManager::Systemd => BOOT_TIME,
+            ServiceManager::Up => Duration::ZERO,
+        },
+        fleet_wait: settings.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
+        may_need_approval: manual.map(|runbook| runbook.subject.to_string()).collect(),
+    }
+}
+
+pub(crate) fn node_facts(
+    survey: &NodeSurvey,
+    sent: &SentAlerts,
+    error_lines: BTreeMap<String, ErrorDigest>,
+) -> NodeFacts {
+    let problems = &survey.overview.problems;
+    let is_starting = problems.iter().any(|problem| problem.cause == Cause::Starting && problem.subject.is_none());
+
+    NodeFacts {
+        listed_problems: problems.iter().filter_map(Problem::to_listed_problem).collect(),
+        is_starting: is_starting || !survey.is_complete,
+        turned_off_personas: turned_off_personas(survey).map(str::to_owned).collect(),
+        unchecked_warnings: sent.open_topics().filter(|topic| !survey.checked.contains(topic)).cloned().collect(),
+        error_lines,
+        diagnoses: sent.diagnosis_digests(),
+        disks: survey.disks.clone(),
+    }
+}
+
+/// The personas that the configuration keeps stopped.
+pub(crate) fn turned_off_personas(survey: &NodeSurvey) -> impl Iterator<Item = &str> {
+    let subjects = survey.overview.view.subjects.iter().filter(|subject| is_declared_stopped(subject));
+    subjects.map(|subject| subject.name.as_str())
+}

@@ -1,0 +1,70 @@
+//! The pager's part of `zeta-bft test-page`.
+
+use crate::delivery::Courier;
+use crate::event::Event;
+use tokio::sync::mpsc;
+use zeta_bft_causes::Cause;
+use zeta_bft_host::clock;
+use zeta_bft_net::v1::PageResult;
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::digest::DAY_MS;
+use zeta_bft_paging::notice::Notice;
+use zeta_bft_paging::pager::heartbeat::HeartbeatOutcome;
+use zeta_bft_paging::settings::PageSettings;
+
+pub(crate) fn test_pages(settings: &PageSettings) -> Vec<Notice> {
+    let text = "test page from `zeta-bft test-page`; no action is needed";
+    let now_ms = clock::unix_ms();
+    let heartbeat = settings.heartbeat_interval.map(|_| Destination::Heartbeat);
+    settings
+        .destinations()
+        .into_iter()
+        .chain(heartbeat)
+        .map(|to| Notice::one_off(to, Cause::Test, text, now_ms))
+        .collect()
+}
+
+pub(crate) fn test_digests(settings: &PageSettings) -> Vec<Notice> {
+    let now_ms = clock::unix_ms();
+    let digest = |to| Notice::for_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
+    settings.digest_destinations().into_iter().map(digest).collect()
+}
+
+/// Sends one heartbeat, unless there is an `obstacle`.
+pub(crate) async fn send_heartbeat(courier: Courier, obstacle: Option<String>) -> HeartbeatOutcome {
+    match obstacle {
+        Some(why) => HeartbeatOutcome::Withheld(why),
+        None => courier.send_heartbeat().await.map_or_else(HeartbeatOutcome::Failed, |()| HeartbeatOutcome::Sent),
+    }
+}
+
+/// Sends all `notices` at once, and returns each one's result. Nothing is retried. The event loop learns which
+/// destinations were reached, so that it can retry their queued notices.
+pub(crate) async fn send(
+    notices: Vec<Notice>,
+    courier: Courier,
+    heartbeat_obstacle: Option<String>,
+    events: mpsc::UnboundedSender<Event>,
+) -> Vec<PageResult> {
+    courier.await_present_secrets().await;
+    let start = |notice: Notice| {
+        let destination = notice.destination;
+        if destination != Destination::Heartbeat {
+            return (destination, tokio::spawn(courier.clone().deliver(vec![notice])));
+        }
+        let attempt = send_heartbeat(courier.clone(), heartbeat_obstacle.clone());
+        (destination, tokio::spawn(async { attempt.await.into_result() }))
+    };
+
+    let mut results = Vec::new();
+    for (destination, attempt) in Vec::from_iter(notices.into_iter().map(start)) {
+        let error =
+            attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.reason);
+        match &error {
+            Some(error) => tracing::warn!(%destination, error, "test page failed"),
+            None => drop(events.send(Event::Reachable(destination))),
+        }
+        results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
+    }
+    results
+}
