@@ -108,7 +108,8 @@ let
     # The set-up is never repeated, so that it cannot replace a roster or hide the loss of a journal.
     unitConfig.ConditionPathExists = "!/etc/zeta-bft/roster";
     # These units are skipped while there is no roster.
-    before = node.daemonUnits ++ roomUnits ++ [ "zeta-bft-lookout.service" "zeta-bft-checks.service" ];
+    before = node.daemonUnits ++ roomUnits
+      ++ [ "zeta-bft-lookout.service" "zeta-bft-checks.service" "zeta-bft-pager.service" "zeta-bft-room@page.service" ];
     wantedBy = [ "zeta-bft.target" ];
     serviceConfig = {
       Type = "oneshot";

@@ -113,7 +113,7 @@ fn a_persona_asleep_between_two_ticks_is_healthy() {
     node.holds_for(Duration::from_secs(15), "everything is healthy", || node.quorum().code == 0);
     assert_eq!(lines_in(&ticks), 3);
     assert!(node.receipts().is_empty());
-    assert_eq!(node.log().matches("started unit=").count(), 7);
+    assert_eq!(node.log().matches("started unit=").count(), 8);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use tonic::Code;
 use zeta_bft_net::v1;
 
 async fn await_journal_page(node: &Node) {
+    let _pager = node.start_other(&["pager"]);
     let series = "zeta_bft_pages_total{cause=\"journal\"} 1";
     until(async || node.http("/metrics").await.unwrap().1.contains(series)).await;
 }

@@ -144,7 +144,6 @@ fn the_warden_opens_no_connection_and_starts_no_process() {
         "crates/alerting/diagnosis/src",
         "crates/alerting/paging/src/pager",
         "crates/alerting/paging/src/pager.rs",
-        "crates/alerting/paging/src/courier.rs",
         "src/commands/warden.rs",
     ]);
     refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command", "crate::send"]);

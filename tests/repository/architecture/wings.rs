@@ -89,8 +89,8 @@ fn the_warden_does_not_depend_on_k3s_harness_or_posts() {
 }
 
 #[test]
-fn only_the_agent_and_the_operators_tools_depend_on_the_whole_configuration() {
-    let allowed = ["adopt", "agent", "change", "doctor", "evidence", "report", "setup", "up"];
+fn only_the_agent_the_pager_and_the_operators_tools_depend_on_the_whole_configuration() {
+    let allowed = ["adopt", "agent", "change", "doctor", "evidence", "pager", "report", "setup", "up"];
     for Crate { name, .. } in crates() {
         assert!(
             allowed.contains(&name.as_str()) || !dependencies(&name).contains("config"),

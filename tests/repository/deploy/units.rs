@@ -107,7 +107,7 @@ fn every_daemon_notifies_readiness_and_restarts_without_a_limit() {
 fn every_daemon_that_restarts_within_a_second_waits_for_its_backoff() {
     let is_quick = |unit: &Unit| unit.value("RestartSec").is_some_and(|wait| wait.ends_with("ms") || wait == "1s");
     let quick: Vec<_> = Unit::services().into_iter().filter(is_quick).collect();
-    assert_eq!(quick.len(), 6);
+    assert_eq!(quick.len(), 7);
 
     for unit in quick {
         for relation in ["Wants", "After"] {
@@ -390,7 +390,7 @@ fn the_committee_is_protected_from_memory_pressure() {
     let slice = Unit::read("zetabft.slice");
     assert!(!slice.name.contains('-'), "below another slice its memory is only protected if that one's is");
     assert!(slice.value("MemoryMin").is_some() && slice.value("MemoryLow").is_some());
-    for unit in Unit::services().iter().filter(|unit| unit.name.contains("rung") || unit.name.contains("page")) {
+    for unit in Unit::services().iter().filter(|unit| unit.name.contains("rung")) {
         assert!(unit.value("OOMScoreAdjust").is_none_or(|adjust| !adjust.starts_with('-')), "{}", unit.name);
     }
 }

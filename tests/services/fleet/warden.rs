@@ -119,13 +119,19 @@ impl InspectService for Warden {
 
     async fn quorum(&self, _: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let failing = self.0.lock().unwrap().failing;
-        let (verdict, status) = if failing { ("DOWN", "degraded") } else { ("UP", "healthy") };
+        let (verdict, health, status) = if failing { ("DOWN", "failing", "degraded") } else { ("UP", "ok", "healthy") };
         let verdicts = vec![v1::VerdictView { verdict: verdict.into(), ..Default::default() }];
         Ok(Response::new(v1::QuorumView {
             status: status.into(),
             threshold: 1,
             personas: vec![v1::PersonaView { live: true, ..Default::default() }],
-            subjects: vec![v1::SubjectView { name: "k3s".into(), pid: Some(1), verdicts, ..Default::default() }],
+            subjects: vec![v1::SubjectView {
+                name: "k3s".into(),
+                pid: Some(1),
+                health: Some(health.into()),
+                verdicts,
+                ..Default::default()
+            }],
             ..Default::default()
         }))
     }

@@ -233,7 +233,7 @@ fn a_nixos_switch_restarts_no_daemon_or_repair_step() {
     let node = node(FIVE);
     for name in node.services() {
         let service = node.service(name);
-        assert_eq!(service["restartIfChanged"], name == "zeta-bft-rollout", "{name}");
+        assert_eq!(service["restartIfChanged"], ["zeta-bft-rollout", "zeta-bft-pager"].contains(&name), "{name}");
         if name != "zeta-bft-setup" {
             assert_eq!(service["stopIfChanged"], false, "{name}");
         }

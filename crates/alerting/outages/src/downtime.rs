@@ -7,6 +7,7 @@ use super::spells::Spells;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
 
 /// A fault that returns after this long begins a new series.
 pub(crate) const MAX_GAP: Duration = Duration::from_mins(10);
@@ -104,7 +105,12 @@ impl RecordedOutage {
     /// Whether this is the next outage of the series that `earlier` ends.
     fn is_return_of(&self, earlier: &Self) -> bool {
         let Some(end) = earlier.end.filter(|end| end.by == OutageEndReason::Recovery) else { return false };
-        Duration::from_millis(self.start_ms.saturating_sub(end.at_ms)) < MAX_GAP && self.has_same_cause(earlier)
+        // Most programs exit with 1 whatever the cause. If restarts did not end the earlier outage, a person has, and
+        // nothing shows that this is the same fault.
+        let was_fixed = earlier.repair_count > 1 && earlier.fault.is_some_and(|fault| fault.reason == Reason::Exited);
+        Duration::from_millis(self.start_ms.saturating_sub(end.at_ms)) < MAX_GAP
+            && !was_fixed
+            && self.has_same_cause(earlier)
     }
 }
 

@@ -313,6 +313,7 @@ fn a_step_helped_only_if_the_probe_passes_before_the_next_fault() {
         scene.results()[0]
     };
     assert_eq!(result(&|scene| scene.works(1)), RepairResult::Helped);
+    assert_eq!(result(&|scene| scene.fails_with("CRASH exited code 1", 1)), RepairResult::DidNotHelp);
     assert_eq!(result(&|scene| scene.fails_with("BROKEN wants_human", 900)), RepairResult::Unknown);
     assert_eq!(result(&|scene| scene.play(&[(STOPPED, 1), (Works, 1)])), RepairResult::Unknown);
 
@@ -595,4 +596,19 @@ fn version_1_of_the_file_is_read() {
     let record: OutageRecord = serde_json::from_str(text).unwrap();
 
     assert_eq!(serde_json::to_string(&record).unwrap(), text.split_whitespace().collect::<String>());
+}
+
+#[test]
+fn an_exit_continues_a_series_only_if_the_earlier_one_needed_at_most_one_repair() {
+    for (repairs, is_series) in [(1, true), (4, false)] {
+        let mut scene = Scene::new();
+        scene.fails_with("CRASH exited code 1", 30);
+        for _ in 0..repairs {
+            scene.log.add_repair(ms(scene.now), "shop", "restart", ActionOutcome::Ok, "1.1", None);
+        }
+        scene.works(60);
+        scene.fails_with("CRASH exited code 1", 30);
+
+        assert_eq!(scene.shop().span().unwrap().earlier_spells.is_some(), is_series, "{repairs}");
+    }
 }

@@ -31,8 +31,8 @@ const MAX_LINE: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum WardenMessage {
-    /// The `pages.json` of a release in which the warden paged. It precedes the first survey.
-    HandOver(String),
+    /// The first message. It hands over the `pages.json` of a release in which the warden paged, if there is one.
+    Hello(Option<String>),
     Survey(Box<NodeSurvey>),
     /// An operator's command, with the number that its reply repeats.
     Order(u64, Order),
@@ -60,6 +60,8 @@ pub struct OrderResult {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PagerMessage {
     TookOver,
+    /// The next survey is to be sent even if the node is calm.
+    SurveyWanted,
     Report(PagerReport),
     /// A page, or a repeat of one, has been queued.
     Paged {

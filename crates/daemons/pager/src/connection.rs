@@ -12,18 +12,35 @@ use zeta_bft_paging::link::{Link, PagerMessage, SILENCE_LIMIT, WardenMessage};
 const RETRY: Duration = Duration::from_millis(500);
 
 /// What the connection shows of the warden.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Contact {
     /// When the present warden last sent a survey.
     surveyed_at: Option<Timestamp>,
+    /// That of its last survey.
+    unavailable_reason: Option<String>,
     /// When the pager reached the present warden, if the one before had crashed.
     pub(crate) returned_at: Option<Timestamp>,
 }
 
 impl Contact {
-    pub(crate) fn is_heard(self, now: Timestamp) -> bool {
+    pub(crate) fn is_heard(&self, now: Timestamp) -> bool {
         self.surveyed_at.is_some_and(|at| now.saturating_since(at) < SILENCE_LIMIT)
     }
+}
+
+/// Asks the warden for a new survey. Returns why it cannot repair anything now, if it cannot.
+pub(crate) async fn find_obstacle(
+    mut contact: watch::Receiver<Contact>,
+    to_warden: mpsc::UnboundedSender<PagerMessage>,
+) -> Option<String> {
+    let asked_at = clock::now();
+    if contact.borrow().is_heard(asked_at) && to_warden.send(PagerMessage::SurveyWanted).is_ok() {
+        let answer = contact.wait_for(|contact| contact.surveyed_at.is_some_and(|at| at >= asked_at));
+        if let Ok(Ok(contact)) = tokio::time::timeout(SILENCE_LIMIT, answer).await {
+            return contact.unavailable_reason.clone();
+        }
+    }
+    Some("the warden does not report".to_owned())
 }
 
 /// Passes messages between the warden and the event loop, and connects again whenever the warden has gone.
@@ -38,8 +55,7 @@ pub(crate) async fn run(
         if let Ok(link) = Link::connect(&paths).await {
             // These were meant for the previous warden.
             while outbox.try_recv().is_ok() {}
-            contact.send_replace(Contact { surveyed_at: None, returned_at: has_crashed.then(clock::now) });
-            let _ = events.send(Event::Connected);
+            contact.send_replace(Contact { returned_at: has_crashed.then(clock::now), ..Contact::default() });
 
             let ended = exchange(link, &contact, &events, &mut outbox).await;
             contact.send_replace(Contact::default());
@@ -67,10 +83,13 @@ async fn exchange(
             }
         };
 
-        match message {
+        match &message {
             WardenMessage::Stopping => return Ok(()),
-            WardenMessage::Survey(_) => contact.send_modify(|contact| contact.surveyed_at = Some(clock::now())),
-            WardenMessage::HandOver(_) | WardenMessage::Order(..) => {}
+            WardenMessage::Survey(survey) => contact.send_modify(|contact| {
+                contact.surveyed_at = Some(clock::now());
+                contact.unavailable_reason.clone_from(&survey.unavailable_reason);
+            }),
+            WardenMessage::Hello(_) | WardenMessage::Order(..) => {}
         }
         let _ = events.send(Event::FromWarden(message));
     }

@@ -8,11 +8,13 @@ use zeta_bft_paging::pager::heartbeat::HeartbeatOutcome;
 use zeta_bft_status::problems::Problem;
 
 pub(crate) enum Event {
-    /// The messages that follow come from a new warden.
-    Connected,
     FromWarden(WardenMessage),
-    /// The result of a check of the warden: its problem, if it has been down for long enough to page.
-    WardenChecked(Option<Box<Problem>>),
+    WardenChecked {
+        /// Set if the warden has been down for long enough to page.
+        problem: Option<Box<Problem>>,
+        /// Whether it runs another version, and has not done so for that long.
+        is_upgrading: bool,
+    },
     /// The saved spool, if it was read late.
     Loaded(Spool),
     Attempted(Vec<Notice>, Result<(), DeliveryError>),

@@ -1,6 +1,6 @@
 //! Steps the alerter with each survey, queues its notices, and starts the deliveries and heartbeats that are due.
 
-use crate::connection::Contact;
+use crate::connection::{self, Contact};
 use crate::delivery::Courier;
 use crate::event::Event;
 use crate::{DISK_TIMEOUT, survey, test_page};
@@ -43,6 +43,8 @@ struct EventLoop {
     /// The last survey.
     survey: Box<NodeSurvey>,
     warden_problem: Option<Problem>,
+    is_upgrading: bool,
+    started_ms: u64,
     sent: SentAlerts,
     queue: DeliveryQueue,
     heartbeat: HeartbeatSchedule,
@@ -92,6 +94,8 @@ impl EventLoop {
             alerter: Alerter::new(survey::alerter_settings(&settings), now()),
             survey: Box::default(),
             warden_problem: None,
+            is_upgrading: false,
+            started_ms: clock::unix_ms(),
             sent: SentAlerts::default(),
             queue: DeliveryQueue::default(),
             heartbeat: HeartbeatSchedule::default(),
@@ -121,16 +125,21 @@ impl EventLoop {
 
     async fn handle(&mut self, event: Event) {
         match event {
-            Event::Connected => {
+            Event::FromWarden(WardenMessage::Hello(old_pages)) => {
                 let _ = self.reload_settings().await;
                 self.restart_alerter(self.alerter.memory());
+                if let Some(text) = old_pages {
+                    self.take_over(&text);
+                }
                 self.report();
             }
-            Event::FromWarden(WardenMessage::HandOver(text)) => self.take_over(&text),
             Event::FromWarden(WardenMessage::Survey(survey)) => self.on_survey(survey).await,
             Event::FromWarden(WardenMessage::Order(number, order)) => self.on_order(number, order).await,
             Event::FromWarden(WardenMessage::Stopping) => {}
-            Event::WardenChecked(problem) => self.on_warden_checked(problem.map(|problem| *problem)).await,
+            Event::WardenChecked { problem, is_upgrading } => {
+                self.is_upgrading = is_upgrading;
+                self.on_warden_checked(problem.map(|problem| *problem)).await;
+            }
             Event::Loaded(spool) => {
                 self.is_spool_loaded = true;
                 self.restore(spool);
@@ -167,7 +176,7 @@ impl EventLoop {
     fn take_over(&mut self, text: &str) {
         match Spool::parse(text.as_bytes()) {
             Ok(spool) => {
-                self.restore(spool);
+                self.restore(spool.without_delivery_failures(self.started_ms));
                 self.save();
                 self.tell_warden(PagerMessage::TookOver);
             }
@@ -314,13 +323,11 @@ impl EventLoop {
         self.error_reader.spawn(self.links.courier.clone().read_error_lines(subjects.collect()));
     }
 
-    /// Why the warden cannot repair anything now, if it cannot.
-    fn warden_obstacle(&self) -> Option<String> {
-        if self.is_warden_heard() && self.survey.facts.at != Timestamp::ZERO {
-            self.survey.unavailable_reason.clone()
-        } else {
-            Some("the warden does not report".to_owned())
-        }
+    fn warden_obstacle(&self) -> impl Future<Output = Option<String>> + use<> {
+        // An upgrade that ends in time must not set off the external monitor.
+        let is_excused = self.is_upgrading && !self.is_warden_heard();
+        let obstacle = connection::find_obstacle(self.links.contact.clone(), self.links.to_warden.clone());
+        async move { if is_excused { None } else { obstacle.await } }
     }
 
     /// Whether every destination has failed to take a notice for so long that heartbeats must stop.
@@ -331,8 +338,10 @@ impl EventLoop {
 
     fn start_deliveries(&mut self) {
         if self.heartbeat.try_start(clock::now(), self.settings().page.heartbeat_interval) {
+            let are_pages_stuck = self.are_pages_stuck();
+            let of_warden = self.warden_obstacle();
             let obstacle =
-                if self.are_pages_stuck() { Some(heartbeat::PAGES_STUCK.to_owned()) } else { self.warden_obstacle() };
+                async move { if are_pages_stuck { Some(heartbeat::PAGES_STUCK.to_owned()) } else { of_warden.await } };
             let attempt = test_page::send_heartbeat(self.links.courier.clone(), obstacle);
             let events = self.links.events.clone();
             tokio::spawn(async move { events.send(Event::Heartbeat(attempt.await)).is_ok() });

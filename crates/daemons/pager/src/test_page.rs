@@ -31,8 +31,11 @@ pub(crate) fn test_digests(settings: &PageSettings) -> Vec<Notice> {
 }
 
 /// Sends one heartbeat, unless there is an `obstacle`.
-pub(crate) async fn send_heartbeat(courier: Courier, obstacle: Option<String>) -> HeartbeatOutcome {
-    match obstacle {
+pub(crate) async fn send_heartbeat(
+    courier: Courier,
+    obstacle: impl Future<Output = Option<String>>,
+) -> HeartbeatOutcome {
+    match obstacle.await {
         Some(why) => HeartbeatOutcome::Withheld(why),
         None => courier.send_heartbeat().await.map_or_else(HeartbeatOutcome::Failed, |()| HeartbeatOutcome::Sent),
     }
@@ -43,16 +46,16 @@ pub(crate) async fn send_heartbeat(courier: Courier, obstacle: Option<String>) -
 pub(crate) async fn send(
     notices: Vec<Notice>,
     courier: Courier,
-    heartbeat_obstacle: Option<String>,
+    heartbeat_obstacle: impl Future<Output = Option<String>>,
     events: mpsc::UnboundedSender<Event>,
 ) -> Vec<PageResult> {
-    courier.await_present_secrets().await;
+    let (heartbeat_obstacle, ()) = tokio::join!(heartbeat_obstacle, courier.await_present_secrets());
     let start = |notice: Notice| {
         let destination = notice.destination;
         if destination != Destination::Heartbeat {
             return (destination, tokio::spawn(courier.clone().deliver(vec![notice])));
         }
-        let attempt = send_heartbeat(courier.clone(), heartbeat_obstacle.clone());
+        let attempt = send_heartbeat(courier.clone(), std::future::ready(heartbeat_obstacle.clone()));
         (destination, tokio::spawn(async { attempt.await.into_result() }))
     };
 

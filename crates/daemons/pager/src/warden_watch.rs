@@ -49,12 +49,13 @@ pub(crate) async fn run(
         let grace = GRACE.min(page_interval / 2).max(DEFAULT_CALM);
         tokio::time::sleep(grace / 6).await;
 
-        let contact = *contact.borrow();
+        let contact = contact.borrow().clone();
         let trouble = find_trouble(&settings.paths, contact, grace).await;
         let now = ClockReading { boot: clock::now(), unix_ms: clock::unix_ms() };
+        let is_other_version = trouble == Some(Trouble::OtherVersion);
         let problem = lasting_trouble(&mut down_since, now, trouble, grace, page_interval)
             .map(|(trouble, since_ms)| Box::new(describe(&settings, trouble).with_start(Some(since_ms))));
-        let _ = events.send(Event::WardenChecked(problem));
+        let _ = events.send(Event::WardenChecked { is_upgrading: is_other_version && problem.is_none(), problem });
     }
 }
 
@@ -105,7 +106,7 @@ fn describe(settings: &Settings, trouble: Trouble) -> Problem {
     let names = names.join(", ");
 
     let Trouble::Down(how) = trouble else {
-        let text = format!("the warden and the pager run different versions, so no fault of {names} is paged");
+        let text = "the warden and the pager run different versions, so no fault is paged";
         let next_step = "Finish the upgrade: run `zeta-bft apply`, and then `systemctl restart zeta-bft-pager`.";
         return Problem { is_start_known: true, ..Problem::new(Cause::WardenDown, Severity::Error, text, next_step) };
     };

@@ -142,9 +142,8 @@ impl PagerLink {
     async fn serve(&mut self, link: &mut Link) -> io::Result<()> {
         let old_files = spool::wardens_files(&self.paths);
         let read = move || old_files.iter().find_map(|file| files::read_text(file, spool::MAX_BYTES).ok());
-        if let Ok(Ok(Some(text))) = tokio::time::timeout(RETURN_TIME, tokio::task::spawn_blocking(read)).await {
-            link.send(&WardenMessage::HandOver(text)).await?;
-        }
+        let old_pages = tokio::time::timeout(RETURN_TIME, tokio::task::spawn_blocking(read)).await;
+        link.send(&WardenMessage::Hello(old_pages.ok().and_then(Result::ok).flatten())).await?;
 
         let mut replies = BTreeMap::new();
         let mut order_count = 0;
@@ -155,7 +154,11 @@ impl PagerLink {
             tokio::select! {
                 biased;
                 message = link.receive() => {
-                    self.on_message(message?, &mut replies);
+                    let message = message?;
+                    if matches!(message, PagerMessage::SurveyWanted) {
+                        calm_until = Timestamp::ZERO;
+                    }
+                    self.on_message(message, &mut replies);
                     asked_at = None;
                     self.pager.absent_since.send_replace(None);
                 }
@@ -214,7 +217,7 @@ impl PagerLink {
                 // The channel is closed without `[diagnosis]`.
                 let _ = self.coordinator.send(CoordinatorInput::PageRaised(topic));
             }
-            PagerMessage::Paged { .. } => {}
+            PagerMessage::Paged { .. } | PagerMessage::SurveyWanted => {}
             PagerMessage::Reply(number, result) => drop(replies.remove(&number).map(|reply| reply.send(result))),
         }
     }

@@ -189,7 +189,7 @@ async fn page_for_open_fault(settings: &Settings, notice: &Notice, limit: Durati
 
     let hint = related::runbook_hint(Some(settings), &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| PageField::new(PageField::RUNBOOK, hint)));
-    text.fields.extend(related::problem_fields(&overview, &notice.topic));
+    text.fields.extend(related::problem_fields(&overview, &notice.topic, &text.headline));
     (text, report.and_then(|report| report.error_digest))
 }
 

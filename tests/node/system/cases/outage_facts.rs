@@ -1,6 +1,6 @@
 //! What pages, `history` and `explain` say about an outage: whether its repair helped, its cause, and its disk.
 
-use super::safe_defaults::{PAGE, await_page, pages};
+use super::safe_defaults::{PAGE, allow_probes, await_page, pages};
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, PATIENCE};
 use testkit::system::stage::Stage;
@@ -14,7 +14,8 @@ fn a_restart_that_never_passes_its_probe_has_not_helped(stage: &'static Stage) -
     let unit = "[Service]\nExecStart=/bin/sh -c 'until [ -e /run/broken ]; do sleep 0.2; done; sleep 12; exit 1'\n";
     let subject = "probe = { exec = ['/usr/bin/test', '!', '-e', '/run/broken'], interval = '1s' }
         ladder = [{ action = 'restart' }, { action = 'run', argv = ['/bin/rm', '/run/broken'] }, { action = 'restart' }]";
-    let node = Node::healthy_with(stage, &Config::acting().service("shop", unit, subject))?;
+    let node = Node::with(stage, &Config::acting().service("shop", unit, subject))?;
+    allow_probes(&node);
 
     node.sh("touch /run/broken; systemctl kill -s KILL shop").expect_ok();
     let results = || {
@@ -51,7 +52,7 @@ fn a_page_keeps_the_evidence_of_its_cause(stage: &'static Stage) -> Result<(), U
         .service("writer", WRITER, probe)
         .service("db", KILLED, "");
     let node = Node::set_up(machine, &config)?;
-    node.await_healthy();
+    allow_probes(&node);
 
     node.sh("touch /run/typo; systemctl reload web; cat /dev/zero >/mnt/data/big; touch /run/full");
     for _ in 0..5 {
@@ -60,7 +61,7 @@ fn a_page_keeps_the_evidence_of_its_cause(stage: &'static Stage) -> Result<(), U
         node.await_replaced("db.service", &old);
         node.holds_for(PATIENCE / 5, "db runs", || node.unit("db.service").runs());
     }
-    await_page(&node, "db", "SIGKILL");
+    await_page(&node, "db", "killed by signal 9");
     await_page(&node, "writer", "/mnt/data is full");
     assert!(!pages(&node).contains("systemctl restart writer"), "{}", pages(&node));
 

@@ -64,9 +64,9 @@ fn a_page_needs_no_dbus_no_free_block_or_inode_and_no_new_unit(stage: &'static S
     assert_eq!(node.ask(&["zeta-bft", "test-page"]), "webhook: delivered\ncommand: delivered");
 
     node.sh(&format!("kill -STOP {}; kill -KILL {}", bus.pid(), shop.pid())).expect_ok();
-    let has_come = || webhook.accepted().iter().any(|body| body["status"] == "firing" && body["cause"] != "test");
-    assert!(lab::await_lasting(PATIENCE * 3, has_come), "no page");
-    println!("{:#?}", pages(&webhook));
+    let has_come = || pages(&webhook).iter().any(|page| page.contains("reports no unit state"));
+    assert!(lab::await_lasting(PATIENCE * 4, has_come), "{:#?}", pages(&webhook));
+    assert_ne!(node.quorum().subject("shop")["health"], "ok");
 
     node.sh(&format!("rm /run/big /run/f[0-9]*; kill -CONT {}", bus.pid())).expect_ok();
     await_page(&webhook, "shop");
@@ -87,6 +87,7 @@ fn a_greedy_page_command_delays_no_other_destination_and_leaves_no_process(
 
     node.sh("setsid zeta-bft test-page >/dev/null 2>&1 &").expect_ok();
     node.await_until("the command has used up its tasks", || left() > 200);
+    assert_eq!(node.sh("cat /proc/$(pgrep -nxf 'sleep 7003')/oom_score_adj").out.trim(), "1000");
     node.signal("shop.service", "KILL");
     await_page(&webhook, "killed by signal 9");
 

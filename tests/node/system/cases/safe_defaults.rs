@@ -28,6 +28,12 @@ $SIG{HUP} = sub { $server = listen_on(8081) };
 while (1) { $server->accept }
 "#;
 
+/// Lets the agents run the probes' programs, and waits until everything is healthy.
+pub fn allow_probes(node: &Node) {
+    node.exec_within(PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
+    node.await_healthy();
+}
+
 pub fn pages(node: &Node) -> String {
     node.exec(&["cat", "/var/lib/zeta-bft-page/sent"]).out
 }
@@ -54,8 +60,7 @@ fn a_service_that_may_be_the_operators_work_pages_and_is_not_restarted(
         .service("paused", SLEEPER, "")
         .service("disabled", SLEEPER, "");
     let node = Node::set_up(machine, &config)?;
-    node.exec_within(PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
-    node.await_healthy();
+    allow_probes(&node);
 
     node.sh("set -e; zeta-bft hold migrate --reason schema; touch /run/broken; pkill -xf 'sleep 700[12]'
         systemctl disable disabled; systemctl kill -s KILL disabled; systemctl kill -s STOP paused; systemctl reload moving
@@ -93,7 +98,7 @@ fn a_subjects_own_text_reaches_only_root_and_pages(stage: &'static Stage) -> Res
     let probe = r#"probe = { exec = ["/bin/sh", "-c", 'test ! -e /run/broken || { echo "Error: token=$(echo 2retnuh | rev)"; exit 1; }'], interval = "1s", grace = "0s" }"#;
     let config = Config::observing().with(PAGE).service("shop", shop, "").service("api", SLEEPER, probe);
     let node = Node::set_up(machine, &config)?;
-    node.await_healthy();
+    allow_probes(&node);
 
     node.ask(&["touch", "/run/broken"]);
     await_page(&node, "shop", "fatal: [masked] was refused");

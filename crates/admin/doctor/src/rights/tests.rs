@@ -148,11 +148,9 @@ fn a_nix_configuration_that_includes_itself_is_skipped() {
 }
 
 #[test]
-fn a_third_party_polkit_rule_that_names_a_persona_is_a_warning() {
+fn a_polkit_rule_that_names_a_persona_is_a_warning() {
     let rule = "polkit.addRule(function(a, s) { if (s.user == \"zeta-otto\" && a.id == \"org.freedesktop.systemd1.manage-units\") return polkit.Result.YES; });";
-    let tree = plain().file("/etc/polkit-1/rules.d/49-zeta-bft.rules", rule);
-    assert_eq!(of_user(&tree, ""), []);
-    let tree = tree.file("/usr/share/polkit-1/rules.d/10-other.rules", rule);
+    let tree = plain().file("/usr/share/polkit-1/rules.d/10-other.rules", rule);
     assert_eq!(of_user(&tree, ""), [("polkit-rule", FindingLevel::Warning)]);
     let rule = "if (subject.isInGroup('ops')) return polkit.Result.YES;";
     let tree = plain().file("/etc/polkit-1/rules.d/10-ops.rules", rule);

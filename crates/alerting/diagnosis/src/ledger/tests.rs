@@ -55,6 +55,7 @@ impl World {
         subject.verdicts = verdicts.into();
         subject.health_reason = Some(reason.into());
         let health = match class {
+            None if reason == "starting" => "unknown",
             None => "ok",
             Some("ENVIRONMENT") => "blocked",
             Some(_) => "failing",

@@ -7,6 +7,7 @@
 
 use super::super::record::{RecordedRepair, RepairResult, StepId, SubjectHistory};
 use super::{OutageLog, SubjectWatch};
+use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::WardenEvent;
@@ -85,7 +86,12 @@ pub(super) fn judge_by_probe(subject: &mut SubjectHistory, watch: &mut SubjectWa
     let Some(since) = watch.awaits_probe_since else { return };
     let is_later = |at: Option<Timestamp>| at.is_some_and(|at| at > since);
 
-    if is_later(facts.restarts.and_then(|restarts| restarts.latest)) {
+    let has_crashed = facts.fault.is_some_and(|fault| fault.class == Some(FaultClass::Crash))
+        && facts.health == SubjectHealth::Down
+        && !facts.is_fault_past
+        && facts.runs.running_since().is_none();
+
+    if has_crashed || is_later(facts.restarts.and_then(|restarts| restarts.latest)) {
         judge_last_step(subject, watch, RepairResult::DidNotHelp);
     } else if is_later(facts.runs.running_since()) || matches!(facts.health, SubjectHealth::Stopped { .. }) {
         judge_last_step(subject, watch, RepairResult::Unknown);

@@ -1,7 +1,7 @@
 //! Schedules the heartbeats to an external monitor, which alerts when they stop (a dead man's switch). One request is sent per
 //! interval, and only while the warden works and its pages reach someone.
 //!
-//! Each heartbeat needs a recent survey, so a hung warden stops them. Missed heartbeats are not sent
+//! Each heartbeat needs a new survey, so a hung warden stops them. Missed heartbeats are not sent
 //! later.
 
 use crate::destination::Destination;

@@ -33,7 +33,7 @@ const MAX_SENDING: usize = 4;
 /// A queued notice, and the state of its attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
-    notice: Notice,
+    pub(super) notice: Notice,
     queued_ms: u64,
     /// Why the last attempt failed.
     error: Option<String>,

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tracing::{error, info};
 use zeta_bft_alerter::AlerterMemory;
+use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
@@ -55,6 +56,17 @@ impl Spool {
     /// Leaves the open alerts out. Without a destination nobody was told of them.
     pub fn without_alerts(self) -> Self {
         Self { alerts: Vec::new(), ..self }
+    }
+
+    /// Leaves out the pages about failed deliveries that were raised after `since_ms`. From the start of an upgrade, a
+    /// warden that pages by itself can deliver nothing, and that is no fault of a destination.
+    pub fn without_delivery_failures(mut self, since_ms: u64) -> Self {
+        let is_about_failure =
+            |page: &mut PageMessage| page.topic.cause == Cause::PagesUndelivered && page.started_ms >= since_ms;
+        for page in self.alerts.extract_if(.., is_about_failure) {
+            self.queue.retain(|delivery| delivery.notice.topic != page.topic);
+        }
+        self
     }
 
     pub fn restore(self, now: Timestamp, sent: &mut SentAlerts, queue: &mut DeliveryQueue) {

@@ -251,3 +251,17 @@ fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
     queue.push(0, &resolved("a"), &[Webhook]);
     assert_eq!(queue.take_one(at(10)).unwrap().status(), "resolved");
 }
+
+#[test]
+fn a_hand_over_drops_only_the_delivery_failures_of_the_upgrade_itself() {
+    let failure = |name: &str, started_ms| {
+        let topic = Topic { reason: Some(name.into()), ..Topic::for_node(zeta_bft_causes::Cause::PagesUndelivered) };
+        PageMessage::new(topic, name.into(), started_ms)
+    };
+    let alerts = vec![failure("webhook", 5), failure("heartbeat", 20), PageMessage { started_ms: 20, ..page("a") }];
+    let mut queue = DeliveryQueue::default();
+    alerts.iter().for_each(|alert| queue.push(0, alert, &[Program]));
+
+    let spool = Spool::new(alerts.clone(), queue.deliveries_to_save()).without_delivery_failures(10);
+    assert_eq!((spool.alerts, spool.queue.len()), (vec![alerts[0].clone(), alerts[2].clone()], 2));
+}

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 /// between the two is kept. A quote can join several lines.
 static LINE_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r#"(?x)
-        (?<start> ^" | …\x20 | ;\x20 )
+        (?<start> ^" | \x20/\x20 )
         (?: time=' | \[ | [0-9]+:[A-Z]\x20 )?
         (?: [0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T\x20] | [0-9]{1,2}\x20[A-Z][a-z]{2}\x20[0-9]{4}\x20 | [EWIF][0-9]{4}\x20 )
         [0-9]{1,2}:[0-9]{2}:[0-9]{2} (?: [.,][0-9]+ )?
@@ -45,6 +45,7 @@ mod tests {
             (r#"time="2027-01-05T12:06:58.1Z" level=error msg="a \"b\"""#, "level=error msg='a 'b''"),
             ("[2027-01-05 12:06:58 +0000] [811] [ERROR] Worker failed", "[ERROR] Worker failed"),
             ("2027-01-05 12:06:58,123 ERROR 404 from db", "ERROR 404 from db"),
+            ("2027-01-05 12:06:58 one / 2027-01-05 12:06:59 two", "one / two"),
             (r"expired at 2027-01-05 12:06:58 in C:\x", r"expired at 2027-01-05 12:06:58 in C:\x"),
         ] {
             assert_eq!(super::shorten(&safe_quote(line)), format!("\"{expected}\""));

@@ -2,6 +2,8 @@
 
 use super::lines::take_error;
 use super::{PageLayout, PageText};
+use regex::Regex;
+use std::sync::LazyLock;
 use zeta_bft_causes::Cause;
 
 /// The first line names at most this many.
@@ -15,13 +17,21 @@ pub struct JoinedPage<'a> {
     pub text: &'a PageText,
 }
 
-/// The pages that have one cause, and quote the same error or none.
+/// The pages that have one cause, say the same of their subjects, and quote the same error or none.
 struct AlikePages<'a> {
     cause: Cause,
+    statement: String,
     error: Option<String>,
     /// That of the first page.
     headline: String,
     names: Vec<&'a str>,
+}
+
+/// A headline without its subject's name, and without numbers of seconds.
+fn statement(headline: &str, name: &str) -> String {
+    static SECONDS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[0-9]+ s\b").expect("the pattern is valid"));
+    let words: Vec<_> = headline.split(' ').filter(|word| word.trim_end_matches(':') != name).collect();
+    SECONDS.replace_all(&words.join(" "), "").into_owned()
 }
 
 impl PageLayout<'_> {
@@ -31,9 +41,10 @@ impl PageLayout<'_> {
         for JoinedPage { name, cause, text } in pages.iter().copied() {
             let (headline, mut fields) = text.headline_and_fields(Some(cause));
             let error = take_error(&mut fields).map(|field| field.text);
-            match sets.iter_mut().find(|set| set.cause == cause && set.error == error) {
+            let statement = statement(&headline, name);
+            match sets.iter_mut().find(|set| set.cause == cause && set.statement == statement && set.error == error) {
                 Some(set) => set.names.push(name),
-                None => sets.push(AlikePages { cause, error, headline, names: vec![name] }),
+                None => sets.push(AlikePages { cause, statement, error, headline, names: vec![name] }),
             }
         }
 

@@ -58,7 +58,7 @@ fn every_page_of_the_gallery_fits_a_phone() {
 }
 
 #[test]
-fn an_error_that_the_first_line_cuts_stands_whole_below() {
+fn an_error_is_said_once_and_whole() {
     for length in 1..=290 {
         let error = "é".repeat(length);
         let failure = Some(RunDetails { error_line: Some(error.clone()), ..RunDetails::default() });
@@ -69,7 +69,8 @@ fn an_error_that_the_first_line_cuts_stands_whole_below() {
         let (cause, page) = cases::logged_out().with_details(details).page();
 
         let lines = lines(cause, &page);
-        assert!(lines[0].chars().count() <= 100 && lines[0].contains("\"é"), "{lines:?}");
+        assert!(lines[0].chars().count() <= 100, "{lines:?}");
+        assert_eq!(lines.concat().matches('é').count(), length, "{lines:?}");
         assert_eq!(lines.iter().filter(|line| line.ends_with(&format!("\"{error}\""))).count(), 1, "{lines:?}");
     }
 }

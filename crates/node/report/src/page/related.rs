@@ -40,9 +40,18 @@ pub(super) fn runbook_hint(
     }
 }
 
-/// The other listed problems that belong in a page on `topic`.
-pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic) -> impl Iterator<Item = PageField> {
-    let related = overview.problems.iter().filter(|problem| is_related(overview, problem, topic));
+/// The other listed problems that belong in a page on `topic` with this `headline`.
+pub(super) fn problem_fields(
+    overview: &NodeOverview,
+    topic: &Topic,
+    headline: &str,
+) -> impl Iterator<Item = PageField> {
+    // A service that has exited has no open file by which to find its disk.
+    let lacks_space = topic.subject.is_some() && headline.contains("No space left on device");
+    let belongs = move |problem: &&Problem| {
+        (lacks_space && problem.cause == Cause::DiskLow) || is_related(overview, problem, topic)
+    };
+    let related = overview.problems.iter().filter(belongs);
     related
         .map(|problem| PageField::new("Also", untrusted::escape_field_separator(&untrusted::mask::mask(&problem.text))))
 }

@@ -4,6 +4,7 @@
 //!   ([`related`]). After a reload or a change of unit files, all are read again.
 //! * Only two kinds of unit are polled: frozen units (systemd before 256 does not signal a thaw), and persona units
 //!   that do not run the wrapper.
+//! * A bus or a systemd that hangs sends no signal either, so systemd is asked at intervals whether it is there.
 //! * A signal counts only if systemd sent it ([`super::filter`], [`signals`]).
 //! * Job signals use the unit's primary name, even if an alias is configured ([`bus::read_primary_name`]).
 //! * A reply is processed after every signal that arrived before it ([`UnitObserver::await_reply`],  [`ask`]).
@@ -38,6 +39,8 @@ use zeta_bft_policy::types::{BootId, SubjectName, Timestamp};
 
 /// The polling interval for units whose state can change without a D-Bus signal.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval if there is no such unit. Each poll then only shows that systemd answers.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A handle to the current D-Bus connection and to the task that tracks units over it.
 #[derive(Clone, Debug)]
@@ -177,7 +180,7 @@ impl UnitObserver {
                 () = self.events.closed() => return Err(BusError::ReceiverDropped),
                 Some(request) = requests.recv() => self.handle_request(request).await?,
                 path = path_after_delay(recompute) => self.recompute_state(&path),
-                () = sleep_or_forever(next_poll) => self.poll_units().await?,
+                () = tokio::time::sleep(next_poll) => self.poll_units().await?,
                 message = self.inbox.next() => {
                     if self.apply_message(&message?)? {
                         // One read covers all the reloads that are queued. A read for each would let the queue fill up.
@@ -301,14 +304,10 @@ impl UnitObserver {
         Some((delay + Duration::from_millis(1), path.clone()))
     }
 
-    /// The time until the next poll, or `None` if no unit needs polling.
-    fn next_poll(&self) -> Option<Duration> {
-        if !self.units.values().any(WatchedUnit::needs_polling) {
-            return None;
-        }
-
-        let since_last_poll = clock::monotonic().saturating_since(self.polled_at);
-        Some(POLL_INTERVAL.saturating_sub(since_last_poll))
+    /// The time until the next poll.
+    fn next_poll(&self) -> Duration {
+        let interval = if self.units.values().any(WatchedUnit::needs_polling) { POLL_INTERVAL } else { PING_INTERVAL };
+        interval.saturating_sub(clock::monotonic().saturating_since(self.polled_at))
     }
 
     /// Reads the units whose state depends on properties that change without a D-Bus signal.
@@ -321,9 +320,12 @@ impl UnitObserver {
         Ok(())
     }
 
-    /// Reads again each unit whose state can change without a D-Bus signal.
+    /// Checks that systemd answers, and reads again each unit whose state can change without a D-Bus signal.
     async fn poll_units(&mut self) -> Result<(), BusError> {
         self.polled_at = clock::monotonic();
+        let manager = self.manager.clone();
+        self.await_reply(manager.system_state()).await??;
+
         let polled = self.units.iter().filter(|(_, watched)| watched.needs_polling());
         for path in polled.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
             self.read_unit(&path).await?;
@@ -363,15 +365,7 @@ pub(super) fn read_clocks() -> ClockReadings {
 
 /// Takes a delay and a unit's D-Bus object path, and returns the path after the delay. Sleeps forever if given `None`.
 async fn path_after_delay(delay_and_path: Option<(Duration, String)>) -> String {
-    let (delay, path) = delay_and_path.unzip();
-    sleep_or_forever(delay).await;
-    path.unwrap_or_default()
-}
-
-/// Sleeps for `delay`, or forever if it is `None`.
-async fn sleep_or_forever(delay: Option<Duration>) {
-    match delay {
-        Some(delay) => tokio::time::sleep(delay).await,
-        None => std::future::pending().await,
-    }
+    let Some((delay, path)) = delay_and_path else { return std::future::pending().await };
+    tokio::time::sleep(delay).await;
+    path
 }

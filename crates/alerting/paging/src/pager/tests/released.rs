@@ -54,16 +54,21 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     assert_eq!(open, BTreeSet::new());
 }
 
-/// The warden moves these into its log of outages, and tests that.
-fn remove_imported_waits(memory: &mut serde_json::Value) {
-    let only_waits = |group: &serde_json::Value| {
-        group["group"].get("subject").is_some() && group["told"].is_null() && group.get("resolutions").is_none()
-    };
-    memory.as_array_mut().unwrap().retain(|group| !only_waits(group));
+/// The groups in order, without the subjects that only wait for their first page.
+fn alerters_groups(mut memory: serde_json::Value) -> serde_json::Value {
+    let groups = memory.as_array_mut().unwrap();
+    groups.retain(|group| {
+        group["group"].get("subject").is_none() || !group["told"].is_null() || group.get("resolutions").is_some()
+    });
+    groups.sort_by_key(|group| group["group"].to_string());
+    memory
+}
 
+/// The warden moves these into its log of outages, and tests that. `tally` only added up that log's outages.
+fn remove_imported_waits(memory: &mut serde_json::Value) {
     let groups = memory.as_array_mut().unwrap().iter_mut().filter(|group| group["group"].get("subject").is_some());
     for group in groups.map(|group| group.as_object_mut().unwrap()) {
-        group.retain(|key, _| !["was_only_unseen", "waiting_since_ms", "spells"].contains(&key.as_str()));
+        group.retain(|key, _| !["was_only_unseen", "waiting_since_ms", "spells", "tally"].contains(&key.as_str()));
     }
 }
 
@@ -94,7 +99,7 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
         let alerter = Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), saved);
 
         remove_imported_waits(&mut memory);
-        assert_whole(&alerter.memory(), &memory.to_string());
+        assert_whole(&alerters_groups(serde_json::json!(alerter.memory())), &alerters_groups(memory).to_string());
     }
 }
 
@@ -116,8 +121,8 @@ async fn a_released_page_about_the_warden_becomes_an_ordinary_alert() {
     fs::write(dir.path().join("warden-down.json"), &released).unwrap();
 
     let (loaded, spool) = tokio::sync::oneshot::channel();
-    crate::pager::spool::load_and_keep_saved(Paths::below(dir.path()), loaded, tokio::sync::watch::channel(vec![]).1)
-        .await;
+    let (_, closed) = tokio::sync::watch::channel(Vec::new());
+    crate::pager::spool::load_and_keep_saved(Paths::below(dir.path()), loaded, closed).await;
 
     let spool = spool.await.unwrap();
     let released: serde_json::Value = serde_json::from_str(&released).unwrap();

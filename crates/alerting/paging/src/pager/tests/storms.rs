@@ -53,3 +53,15 @@ fn a_joined_message_names_every_subject_and_says_each_error_once() {
     ];
     assert_eq!((joined.text, joined.is_warning), (lines.join("\n"), false));
 }
+
+#[test]
+fn pages_that_say_different_things_are_not_called_alike() {
+    let headlines = [("a", "ended: a is down for 3 s"), ("b", "b is down for 3 s"), ("c", "c is down for 14 s")];
+    let pages = headlines.map(|(name, headline)| {
+        let topic = Topic { cause: Cause::LadderPage, subject: Some(name.into()), reason: None };
+        (PageMessage::new(topic, headline.into(), 0).into_notice(0, Ntfy), headline.into())
+    });
+
+    let text = Notice::joined("n", &pages).unwrap().text;
+    assert!(text.contains("\nended: a is down for 3 s\nb is down for 3 s\nLikewise: c\n"), "{text}");
+}
