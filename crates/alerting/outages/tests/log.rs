@@ -308,7 +308,10 @@ fn a_step_helped_only_if_the_probe_passes_before_the_next_fault() {
         scene.fails_with("CRASH exited code 1", 1);
         scene.log.add_repair(ms(scene.now), "shop", "restart", ActionOutcome::Ok, "1.1", Some(7));
         scene.changes_state(StateName::Settling, StateName::Healthy, StateReason::ProbeNotPassed);
+        scene.facts.subjects[0].is_fault_past = true;
         scene.play(&[(Down, 3)]);
+
+        scene.facts.subjects[0].is_fault_past = false;
         then(&mut scene);
         scene.results()[0]
     };

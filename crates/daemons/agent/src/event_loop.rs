@@ -293,14 +293,12 @@ impl<C: StatementCodec> EventLoop<C> {
             AgentEvent::Abstains { reason: "self_unwell" } if self.pace.is_slow() => {}
             // While the agent is idle, log votes only at debug level. Otherwise a lasting fault would fill the log with
             // renewed votes.
-            AgentEvent::Voted { subject, episode, kind } if self.pace.is_idle() => {
-                debug!(%subject, %episode, kind, "voted")
-            }
+            AgentEvent::Voted { is_renewal: true, .. } => {}
             AgentEvent::VerdictChanged(attestation) => {
                 let class = attestation.class.map(|class| class.as_str());
                 info!(subject = %attestation.subject, verdict = %attestation.verdict, class, reason = %attestation.reason, "verdict changed");
             }
-            AgentEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
+            AgentEvent::Voted { subject, episode, kind, .. } => info!(%subject, %episode, kind, "voted"),
             AgentEvent::Equivocated { persona, first, second } => {
                 error!(%persona, ?first, ?second, "agent signed two conflicting statements");
             }

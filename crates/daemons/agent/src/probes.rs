@@ -165,7 +165,6 @@ impl Prober {
         let mut last_failure = None;
         let mut counted_key = None;
         let mut passed_at = Timestamp::ZERO;
-        let mut first_passed_at = None;
         let mut listeners_at_pass = Listeners::default();
 
         loop {
@@ -175,7 +174,6 @@ impl Prober {
             let key = run.map(ProbedRun::streak_key);
             if is_known && key != counted_key {
                 counted_key = key;
-                first_passed_at = None;
                 streak.reset_failures();
                 self.results.lock_latest().remove(&self.subject);
                 next_probe_at = Timestamp::ZERO;
@@ -214,7 +212,7 @@ impl Prober {
             let reloaded_at = units.context(&self.subject).reloaded_at;
             if outcome == ProbeOutcome::Passed {
                 passed_at = began;
-                listeners_at_pass = Listeners::recent(*first_passed_at.get_or_insert(began)).await;
+                listeners_at_pass = Listeners::read().await;
             }
             let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME)
                 || (passed_at >= run.active_since && self.has_moved(&outcome, &listeners_at_pass).await);

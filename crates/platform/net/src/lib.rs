@@ -5,6 +5,7 @@ pub mod grpc;
 pub mod http;
 pub mod http_client;
 pub mod keys;
+pub mod listening;
 pub mod metrics;
 pub mod pulse;
 pub mod roster;

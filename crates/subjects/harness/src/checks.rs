@@ -110,10 +110,19 @@ fn validate_absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<
     Ok(at.value.iter().map(PathBuf::from).collect())
 }
 
+/// Every process compiles all patterns when it reads the configuration.
+const MAX_PATTERNS: usize = 200;
+
 /// Compiles the persona's `[[patterns]]`, from the last file that has any. Refuses an invalid regular expression, and
 /// one that matches every line.
 fn compile_patterns(keys: &MergedTable<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
     let Some(list) = keys.last_list(|p| p.patterns.as_ref()) else { return Ok(Vec::new()) };
+    if let Some(surplus) = list.items.get(MAX_PATTERNS) {
+        return list
+            .locate(&surplus.regex)
+            .refuse(format!("a persona can have at most {MAX_PATTERNS} patterns: join some with `|`"));
+    }
+
     let compile = |pattern: &PatternFragment| {
         let Located { value, location: place } = list.locate(&pattern.regex);
         let compiled = regex::RegexBuilder::new(value).case_insensitive(true).size_limit(1 << 20).build();

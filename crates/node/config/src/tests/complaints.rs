@@ -251,3 +251,11 @@ fn each_invalid_configuration_has_a_specific_error() {
     }
     assert!(wrong.is_empty(), "{}", wrong.concat());
 }
+
+#[test]
+fn a_persona_has_at_most_200_patterns() {
+    let persona = "[personas.alexa]\nvendor = 'alibaba-qwen'\ncommand = ['x']\n";
+    let patterns = "[[personas.alexa.patterns]]\nregex = 'a'\nreason = 'quota'\n".repeat(201);
+    let found = complaint(&with(&format!("{persona}{patterns}")));
+    assert!(found.starts_with("node.toml:617:9: a persona can have at most 200 patterns"), "{found}");
+}

@@ -199,6 +199,8 @@ pub enum AgentEvent {
         episode: EpisodeId,
         /// `APPROVE` or `WITHDRAW`.
         kind: &'static str,
+        /// Whether it only repeats the last vote.
+        is_renewal: bool,
     },
     /// A persona was proven to equivocate.
     Equivocated {

@@ -96,6 +96,7 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.extend_approvals();
         self.detect_mass_accusation();
         self.extend_wait_for_slot();
+        self.extend_waits_for_turn();
 
         let names = self.subject_names();
         // One subject's transition may unblock another subject, so repeat until no state changes. The loop ends,

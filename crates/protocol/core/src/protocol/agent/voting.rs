@@ -215,8 +215,8 @@ impl<C: StatementCodec> Agent<C> {
         }
 
         let renew_at = (content.class != FaultClass::Broken).then_some(renewal_due(now));
-        self.votes.insert(subject.clone(), OwnVote { content, signed_at: now, observed_at, renew_at });
         self.send_vote(now, subject, content, VoteChoice::Approve, recipients, out);
+        self.votes.insert(subject.clone(), OwnVote { content, signed_at: now, observed_at, renew_at });
     }
 
     /// Signs a vote that carries this agent's current attestation, and sends it.
@@ -260,6 +260,7 @@ impl<C: StatementCodec> Agent<C> {
             subject: subject.clone(),
             episode: content.episode,
             kind: choice.as_str(),
+            is_renewal: self.votes.get(subject).is_some_and(|last| last.content == content),
         }));
     }
 }

@@ -66,6 +66,7 @@ fn hash_proposer_state(proposer: &ProposerState, into: &mut impl Hasher) {
         needs_good_tick,
         was_rolled_back,
         has_step_lost_credit: _,
+        queue_place,
         approval_request,
         accusation: _,
         answered_challenges,
@@ -75,6 +76,6 @@ fn hash_proposer_state(proposer: &ProposerState, into: &mut impl Hasher) {
     } = proposer;
 
     (downtime, &incidents.repairs, circumstances, retries, retry_interval).hash(into);
-    (has_acted, unjudged, needs_good_tick, was_rolled_back, approval_request).hash(into);
+    (has_acted, unjudged, needs_good_tick, was_rolled_back, queue_place, approval_request).hash(into);
     (answered_challenges, starved_challenges, challenge_from, recorded_faults).hash(into);
 }

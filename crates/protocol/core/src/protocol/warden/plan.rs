@@ -34,6 +34,8 @@ pub struct ProposerState {
     /// Whether its last step gets no credit for a recovery, because it has failed again or was restarted since.
     pub(super) has_step_lost_credit: bool,
 
+    /// Its last place in the queue for a repair, and the run and the step for which it got that.
+    pub(super) queue_place: Option<((Incarnation, Rung), u64)>,
     /// The last request for approval.
     pub(super) approval_request: Option<RequestedApproval>,
     /// Set while the subject is reported down and no repair has followed.

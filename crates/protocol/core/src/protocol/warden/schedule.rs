@@ -1,7 +1,10 @@
 //! What all subjects share: the queue for the kernel's repair slots, and freezes.
 //!
-//! * Subjects queue in the order in which their faults were confirmed. Each vendor has one place in the queue, so that
-//!   its subjects cannot crowd out another vendor's (rule L4 in docs/protocol.md).
+//! * Subjects queue in the order in which their faults were confirmed. A subject keeps its place until its unit has run
+//!   again, even if its votes lapse meanwhile.
+//! * Only the subjects that can act now have a turn. Among them, those that wait for their first step go first.
+//! * Each vendor has one place in the queue, so that its subjects cannot crowd out another vendor's (rule L4 in
+//!   docs/protocol.md).
 //! * During a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
 //!   resume from suspend, and while a quorum blames the host.
 //! * A freeze of at most `pair_freeze` applies while q vendors report most of the node's subjects down. "Most" leaves
@@ -28,20 +31,49 @@ pub(super) struct MassAccusation {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Whether it is this subject's turn to be repaired. Subjects ahead of it do not count while they wait for a
-    /// cool-down or for the fleet's permission.
+    /// Whether it is this subject's turn to be repaired.
     pub(super) fn is_next_in_queue(&self, subject: &Subject, certified: &CertifiedFault) -> bool {
-        let Some(place) = certified.place else { return false };
-        let ready_before = self.subjects().any(|other| match &other.state {
+        let rank = |subject: &Subject, place: u64| (subject.ledger.has_tried_any_step(), place);
+        let Some(own_rank) = certified.place.map(|place| rank(subject, place)) else { return false };
+
+        !self.subjects().any(|other| match &other.state {
             EpisodeState::Certified(waiting) => {
-                other.name != subject.name
-                    && !self.is_certified_without_slot(other)
-                    && waiting.place.is_some_and(|theirs| theirs < place)
-                    && self.kernel.cool_down_left(other).is_zero()
+                waiting.place.is_some_and(|place| rank(other, place) < own_rank) && self.can_act(other, waiting.class)
             }
             _ => false,
-        });
-        !ready_before
+        })
+    }
+
+    /// Whether a subject with a confirmed fault waits for nothing but its turn.
+    fn can_act(&self, subject: &Subject, class: FaultClass) -> bool {
+        let has_step = || {
+            self.wanted_step_index(subject, &self.kernel.tally_votes(subject, class)).is_some()
+                && !self.copy_awaits_next_run(subject)
+        };
+        self.kernel.cool_down_left(subject).is_zero()
+            && !self.is_certified_without_slot(subject)
+            && (subject.is_retrying() || has_step())
+    }
+
+    /// Keeps a confirmed crash from expiring while another repair has the slot. Its votes must stay fresh all the same.
+    /// A hang or a failing check does expire, so that it is challenged again.
+    pub(super) fn extend_waits_for_turn(&mut self) {
+        let waits = |subject: &&Subject| {
+            let is_queued_crash =
+                |certified: &CertifiedFault| certified.class == FaultClass::Crash && certified.place.is_some();
+            matches!(&subject.state, EpisodeState::Certified(certified) if is_queued_crash(certified))
+        };
+        let waiting: Vec<_> = self.subjects().filter(waits).map(|subject| subject.name.clone()).collect();
+        if waiting.is_empty() || self.kernel.has_free_repair_slot() {
+            return;
+        }
+
+        let deadline = self.now() + self.policy.timing.act_timeout;
+        for name in waiting {
+            if let Some(certified) = self.kernel.certified_fault_mut(&name) {
+                certified.deadline = certified.deadline.max(deadline);
+            }
+        }
     }
 
     /// Queues subjects with a confirmed fault for repair, oldest fault first. Each vendor may have only one subject in
@@ -76,11 +108,24 @@ impl<C: StatementCodec> Warden<C> {
             {
                 continue;
             }
-            self.places_assigned += 1;
+            let place = self.kept_or_new_place(&name);
             if let Some(certified) = self.kernel.certified_fault_mut(&name) {
-                certified.place = Some(self.places_assigned);
+                certified.place = Some(place);
             }
         }
+    }
+
+    /// The place that the subject has had for this step and this run of its unit, or else the last in the queue.
+    fn kept_or_new_place(&mut self, name: &SubjectName) -> u64 {
+        let subject = self.subject(name);
+        let wait = (subject.episode.incarnation, subject.episode.rung);
+        if let Some((_, place)) = subject.proposer.queue_place.filter(|(kept_for, _)| *kept_for == wait) {
+            return place;
+        }
+
+        self.places_assigned += 1;
+        self.proposer_state_mut(name).queue_place = Some((wait, self.places_assigned));
+        self.places_assigned
     }
 
     /// Marks the fault as confirmed, so that the subject can queue for its repair.
