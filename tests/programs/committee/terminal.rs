@@ -82,6 +82,7 @@ fn five_vendors_with_long_names_fit_80_columns() {
     let old = node.unit(long);
     kill(node.pid(long), Signal::KILL);
     node.wait_replaced(long, &old);
+    node.wait_until(PATIENCE, "the repair has its result", || node.ask(&["history"]).contains("ran and helped"));
     node.ask(&["hold", long, "--reason", &"a long reason ".repeat(8)]);
 
     let explain = format!("explain {long}");

@@ -231,8 +231,10 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
         && subject.state == UptimeState::Up
         && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
 
-    // A job counts as working while it runs again, and once systemd has forgotten its failure.
-    let is_failed_job = open_outage.is_some() && facts.runs.awaits_good_run();
+    // A job counts as working while it runs again, and once systemd has forgotten its failure. A job that has not run
+    // yet also awaits a good run, but a moment without its timer is no failure.
+    let is_failed_job =
+        facts.runs.awaits_good_run() && open_outage.is_some_and(|outage| outage.paged || is_crash_or_hang(outage));
 
     let state = match facts.health {
         SubjectHealth::Works | SubjectHealth::Recovering if !is_failed_job => UptimeState::Up,

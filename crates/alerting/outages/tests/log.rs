@@ -227,14 +227,21 @@ fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_t
 
 #[test]
 fn a_jobs_outage_ends_with_a_good_run_and_not_when_the_next_run_begins() {
-    let mut scene = Scene::new();
-    let idle = UnitState::never_started(Incarnation::default());
-    for (health, has_succeeded) in [(Down, false), (Works, false), (Works, true)] {
-        let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
-        scene.facts.subjects[0].runs.observe(Timestamp::ZERO, &idle, &context);
-        scene.play(&[(health, 100)]);
-    }
-    assert_eq!(scene.outages(), [(10, Some(210), 200)]);
+    let outages_after = |fault: &str| {
+        let mut scene = Scene::new();
+        scene.facts.subjects[0].fault = Fault::parse(fault);
+        let idle = UnitState::never_started(Incarnation::default());
+        for (health, has_succeeded) in [(Down, false), (Works, false), (Works, true)] {
+            let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
+            scene.facts.subjects[0].runs.observe(Timestamp::ZERO, &idle, &context);
+            scene.play(&[(health, 100)]);
+        }
+        scene.outages()
+    };
+    assert_eq!(outages_after("CRASH exited code 1"), [(10, Some(210), 200)]);
+
+    // Its timer was down, and no run has failed.
+    assert_eq!(outages_after("OPERATOR exited"), [(10, Some(110), 100)]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ super::tests! {
     an_agent_cannot_read_keys_or_trace_or_signal_other_processes,
     a_persona_cannot_restart_units_or_kill_other_wrappers,
     a_forged_dbus_signal_is_ignored,
-    the_wardens_user_can_start_page_units_and_nothing_else,
+    the_wardens_user_can_start_or_stop_no_unit,
     the_warden_has_no_network_and_its_scrape_port_comes_from_systemd,
     the_units_meet_their_documented_exposure_scores,
     a_persona_that_fills_its_runtime_directory_blocks_no_repair,
@@ -112,7 +112,7 @@ fn manager(node: &Node, method: &str, signature: &str, words: &[&str]) -> bool {
     node.exec_as("zeta-bft-warden", &call).ok()
 }
 
-fn the_wardens_user_can_start_page_units_and_nothing_else(stage: &'static Stage) -> Result<(), Unavailable> {
+fn the_wardens_user_can_start_or_stop_no_unit(stage: &'static Stage) -> Result<(), Unavailable> {
     let run = "[[subjects.worker.ladder]]\naction = \"run\"\nargv = [\"/bin/true\"]\n";
     let node = Node::healthy_with(stage, &Config::acting().service("worker", SLEEPER, run))?;
     node.sh("systemd-run --unit=stranger sleep infinity").expect_ok();

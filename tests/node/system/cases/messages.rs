@@ -115,7 +115,7 @@ fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) 
         node.await_replaced("cache.service", &old);
     }
     let page = await_sent(&node, "cache has crashed at least 5 times");
-    assert!(page.contains(r#"| Last line: "warm" |"#), "{page}");
+    assert!(page.contains("| Last crash: killed by signal 9 |"), "{page}");
 
     node.sh("touch /srv/typo && systemctl restart web");
     let page = await_sent(&node, "web is down");

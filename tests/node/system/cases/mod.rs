@@ -200,7 +200,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         // Sandboxes and polkit.
         "an_agent_cannot_read_keys_or_trace_or_signal_other_processes",
         "a_persona_cannot_restart_units_or_kill_other_wrappers",
-        "the_wardens_user_can_start_page_units_and_nothing_else",
+        "the_wardens_user_can_start_or_stop_no_unit",
         "pages_arrive_while_run_is_full",
         "a_persona_uses_up_the_inodes_of_tmp",
         "low_disks_get_a_warning_each_although_a_mount_hangs",
