@@ -257,7 +257,6 @@ fn a_used_up_repair_budget_stays_used_up_after_a_restart() {
         "outcome failed",
         "outcome unconfirmed",
         "abort too_late",
-        "waited_too_long",
     ];
     holds(scope);
 }

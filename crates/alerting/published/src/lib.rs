@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`wrapper_notes`], with [`settings_note`], [`runaway`], [`stuck`] and [`recent_ticks`]; [`tick_log`]; [`persona_days`] | A wrapper |
 //! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
-//! | [`outages`], with [`boots`]; [`runbooks`] | The warden |
+//! | [`outages`], [`runbooks`] | The warden |
 //! | [`staffing`] | The guard posts |
 //!
 //! The status crate decides what these mean for the node, and what the operator should do.

@@ -4,7 +4,7 @@
 //! * The first healthy invocation is recorded as stable at once. One that differs replaces it after a day of health.
 //! * Until then its changes are listed, with how long k3s has worked. Once k3s has worked with a change, the operator
 //!   is told to undo it only if the error points at it.
-//! * An unclean shutdown, by the warden's [record of boots](zeta_bft_published::boots), counts as a change.
+//! * An unclean shutdown, by the warden's [record of outages](zeta_bft_published::outages), counts as a change.
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
 use super::{ChangeKind, ChangeSummary, Difference, differences};

@@ -71,3 +71,27 @@ fn a_first_step_goes_before_a_second() {
     end_repair(&mut bench);
     assert_eq!(repaired(&bench), "abca");
 }
+
+#[test]
+fn a_hang_that_has_waited_for_long_is_challenged_again() {
+    let mut bench = bench();
+    bench.crash_and_certify("a");
+    bench.crash_and_certify("b");
+    bench.accuse("otto", FaultClass::Hang);
+    bench.tick(200 * MS);
+    assert_eq!(bench.state("otto"), StateName::Certified);
+
+    for quarter_second in 1..=48 {
+        bench.accuse("otto", FaultClass::Hang);
+        bench.accuse("b", FaultClass::Crash);
+        bench.pass_saying(250 * MS, &[("otto", FaultClass::Hang), ("b", FaultClass::Crash)]);
+        if quarter_second == 24 {
+            end_repair(&mut bench);
+        }
+    }
+    let has_expired =
+        |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: StateReason::WaitedTooLong, .. });
+    assert!(bench.events.iter().any(has_expired), "{:?}", bench.events);
+    assert_eq!(repaired(&bench), "ab");
+    assert_eq!(bench.challenges.len(), 2);
+}
