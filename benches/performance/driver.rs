@@ -6,14 +6,12 @@ use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Duration;
+use zeta_bft_core::protocol::policy::Timing;
 
 /// Polling interval. It does not affect precision, because the times come from systemd's own timestamps.
 const POLL: Duration = Duration::from_millis(20);
 /// How long a service runs before it is killed again.
 const REST: Duration = Duration::from_millis(200);
-/// The pause before the benchmark simulates a hang with SIGSTOP. It lets the committee become idle, as it would be
-/// before a real hang.
-const REST_BEFORE_STOP: Duration = Duration::from_millis(1200);
 /// After killing or stopping a service, wait this long before each check for its new process, so that running
 /// `systemctl` does not slow the repair.
 const HANDS_OFF: Duration = Duration::from_millis(150);
@@ -35,7 +33,7 @@ const KILLED: [Contestant; 5] = [
     Contestant { name: "wrapper", unit: "zeta-otto.service", subject: Some("otto") },
 ];
 const STOPPED: [Contestant; 2] = [
-    Contestant { name: "watchdog-1s", unit: "watchdog.service", subject: None },
+    Contestant { name: "watchdog", unit: "watchdog.service", subject: None },
     Contestant { name: "wrapper", unit: "zeta-lior.service", subject: Some("lior") },
 ];
 
@@ -67,32 +65,25 @@ impl Trial {
 
 /// Prints one line of JSON per trial.
 pub fn run(kills: usize, stops: usize) {
-    let series = [
-        ("kill", Signal::KILL, &KILLED[..], kills, REST),
-        ("stop", Signal::STOP, &STOPPED[..], stops, REST_BEFORE_STOP),
-    ];
-    for (fault, signal, contestants, rounds, rest) in series {
-        for round in 0..rounds {
-            // Delay each round's SIGSTOP by a different fraction of a second, so that the signals do not line up with
-            // periodic pings.
-            let rest = rest
-                + if signal == Signal::STOP {
-                    Duration::from_secs(1).mul_f64((round as f64 * 0.618).fract())
-                } else {
-                    Duration::ZERO
-                };
+    let series = [("kill", Signal::KILL, &KILLED[..], kills), ("stop", Signal::STOP, &STOPPED[..], stops)];
+    for (fault, signal, contestants, rounds) in series {
+        for _ in 0..rounds {
             for contestant in contestants {
-                println!("{}", json!(strike(fault, contestant, signal, rest)));
+                println!("{}", json!(strike(fault, contestant, signal)));
             }
         }
     }
 }
 
-fn strike(fault: &str, contestant: &Contestant, signal: Signal, rest: Duration) -> Trial {
+fn strike(fault: &str, contestant: &Contestant, signal: Signal) -> Trial {
     let unit = contestant.unit;
     let calm = || contestant.subject.is_none_or(|subject| state(subject) == "healthy");
     let pid = poll(unit, || running(unit).filter(|_| calm())).number("MainPID");
-    std::thread::sleep(rest);
+    if signal == Signal::STOP {
+        crate::local::rest_before_hang();
+    } else {
+        std::thread::sleep(REST);
+    }
     let struck = monotonic();
     kill_process(pid.try_into().ok().and_then(Pid::from_raw).expect("a pid"), signal).expect("the process runs");
     let new = poll(unit, || {
@@ -151,11 +142,11 @@ fn monotonic() -> u64 {
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0) / 1000
 }
 
-/// A minimal service that feeds systemd's watchdog.
+/// A minimal service that feeds systemd's watchdog as often as a wrapper is pinged.
 pub fn feed() {
     sd_notify::notify(&[sd_notify::NotifyState::Ready]).expect("systemd listens");
     loop {
         sd_notify::notify(&[sd_notify::NotifyState::Watchdog]).expect("systemd listens");
-        std::thread::sleep(Duration::from_millis(330));
+        std::thread::sleep(Timing::default().ping);
     }
 }

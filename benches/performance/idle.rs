@@ -8,7 +8,7 @@ use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
 
 /// How long to wait for start-up work to finish.
-pub const SETTLE: Duration = Duration::from_secs(12);
+pub const SETTLE: Duration = Duration::from_secs(20);
 /// The length of a measurement: long enough to include the least frequent periodic task, the keep-alive ping.
 pub const WINDOW: Duration = Duration::from_secs(60);
 
@@ -49,7 +49,7 @@ pub fn beside_serf(table: &mut Table) -> Result<(), Unavailable> {
     let pids: Vec<u32> = agents.iter().map(Process::pid).collect();
     let [three, serf] = watch(3, &pids)?;
     let [seven, _] = watch(7, &pids)?;
-    table.ratio("Idle CPU, 3 members", "%", three.cpu, ("3 serf agents", serf.cpu), Some(0.8));
+    table.ratio("Idle CPU, 3 members", "%", three.cpu, ("3 serf agents", serf.cpu), Some(0.5));
     table.ratio("Idle memory (Pss), 3 members", "MiB", three.memory, ("3 serf agents", serf.memory), Some(0.9));
     table.ratio("Idle CPU, 7 members", "%", seven.cpu, ("3 members", three.cpu), None);
     Ok(())
@@ -78,8 +78,8 @@ pub fn extras(table: &mut Table) -> Result<(), Unavailable> {
     let plain = Committee::start(3, "")?;
     let mut add = |what: &str, extended: Committee, target| {
         let [without, with] = side_by_side([&plain, &extended]);
-        table.added(&format!("CPU added by {what}"), "%", with.cpu - without.cpu, target);
-        table.added(&format!("Memory added by {what}"), "MiB", with.memory - without.memory, None);
+        table.cost(&format!("CPU added by {what}"), "%", with.cpu - without.cpu, target);
+        table.cost(&format!("Memory added by {what}"), "MiB", with.memory - without.memory, None);
     };
     add("3 guard posts", Committee::start(3, "[posts]\ncount = 3\n")?, Some(0.3));
 

@@ -74,8 +74,8 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     let kube = Kube::with(stage, &config.with(&subject("")))?;
     kube.await_rule("answers-readiness-unknown", "healthy");
     let with = total("with k3s", &kube);
-    table.added("CPU added by k3s probes and the collector", "%", with.0 - cpu, Some(0.38));
-    table.added("Memory added by k3s probes and the collector", "MiB", with.1 - mib, Some(6.4));
+    table.cost("CPU added by k3s probes and the collector", "%", with.0 - cpu, Some(0.38));
+    table.cost("Memory added by k3s probes and the collector", "MiB", with.1 - mib, Some(6.4));
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Write as _;
 use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
@@ -144,4 +145,10 @@ pub fn pss_mib(pids: &[u32]) -> f64 {
         field.and_then(|kib| kib.parse::<f64>().ok()).expect("the kernel reports Pss")
     };
     pids.iter().map(kib).sum::<f64>() / 1024.0
+}
+
+/// Waits until the agents are idle, as they are before a real hang, and then for a random part of their period.
+pub fn rest_before_hang() {
+    let phase = RandomState::new().hash_one(0) % 1000;
+    std::thread::sleep(Duration::from_millis(9000 + phase));
 }

@@ -8,11 +8,12 @@
 //!
 //! | Part | Measures | Needs |
 //! |---|---|---|
-//! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian |
+//! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian, serf |
 //! | `node` | all that a quiet node costs for most of an hour, compared with serf and monit | root on Debian, serf, monit |
 //! | `memory` | the growth of each daemon during 1,000 repairs and pages | root on Debian |
 //! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
-//! | `small` | idle CPU and the repair of a hang with the manual's timings for a small node, compared with serf | serf |
+//! | `storm` | the repairs and pages after 58 services crash together, with a slow warden | root on Debian |
+//! | `interfaces` | each command, the scrape and the status page, with few and many subjects and repairs | root on Debian |
 //! | `previous` | idle cost and repair times, compared with the build that `ZETA_BFT_PREVIOUS` names | root on Debian |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
 //! | `scale` | repair time and memory of 3 and 7 members, and that 16 healthy members cause no repair | |
@@ -28,12 +29,13 @@ mod driver;
 mod floor;
 mod growth;
 mod idle;
+mod interfaces;
 mod k3s;
 mod local;
 mod memory;
 mod previous;
 mod scale;
-mod small_node;
+mod storm;
 mod systemd;
 mod table;
 mod whole_node;
@@ -44,12 +46,13 @@ use testkit::system::stage::Stage;
 
 type Part = fn(&mut Table) -> Result<(), Unavailable>;
 
-const PARTS: [(&str, Part); 12] = [
+const PARTS: [(&str, Part); 13] = [
     ("systemd", |table| on_nodes(table, systemd::measure)),
     ("node", |table| on_nodes(table, whole_node::measure)),
     ("memory", |table| on_nodes(table, memory::measure)),
     ("idle", idle::beside_serf),
-    ("small", small_node::measure),
+    ("storm", |table| on_nodes(table, storm::measure)),
+    ("interfaces", |table| on_nodes(table, interfaces::measure)),
     ("previous", previous::measure),
     ("fault", idle::lasting_fault),
     ("scale", scale::measure),
@@ -63,9 +66,10 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
-        // These three subcommands run inside the test node.
+        // These subcommands run inside the test node.
         ["drive", kills, stops] => driver::run(number(kills), number(stops)),
         ["floor", unit] => floor::run(unit),
+        ["time", command @ ..] => interfaces::time_command(command),
         ["feed"] => driver::feed(),
         ["--test", ..] => println!("run it with `cargo bench --workspace --bench performance`"),
         wanted => measure(wanted),

@@ -13,7 +13,7 @@ use testkit::system::stage::Stage;
 pub type Sizes = BTreeMap<String, i64>;
 
 const WORKER: &str = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n";
-const TABLES: &str = "[policy.crash]\nsettle = '500ms'\n[page]\ncommand = ['/bin/true']\n";
+const TABLES: &str = "[policy]\nheartbeat = '250ms'\n[page]\ncommand = ['/bin/true']\n";
 /// Kills the worker `$1` times. Pages about one subject are rate-limited, so a test page follows each repair.
 const REPAIRS: &str = r#"
 for _ in $(seq "$1"); do

@@ -1,7 +1,8 @@
 //! Measures repair time in committees of 3 and 7 members under `up`, and checks that a healthy committee of 16 makes no
 //! repair.
 
-use crate::local::{Committee, PATIENCE, pss_mib, signal, usage};
+use crate::idle::{SETTLE, WINDOW};
+use crate::local::{Committee, PATIENCE, pss_mib, rest_before_hang, signal, usage};
 use crate::table::{Table, median};
 use rustix::process::Signal;
 use std::time::Duration;
@@ -17,16 +18,18 @@ pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
     let seven = repair_ms(table, 7, kills)?;
     table.ratio("Kill to new process under `up`, 7 members", "ms", seven, ("3 members", three), None);
     table.millis("Kill to new process under `up`, 3 members", three, 50.0);
-    table.millis("Hang to new process under `up`, 3 members", hang_ms()?, 1500.0);
+    table.millis("Hang to new process under `up`, 3 members", hang_ms()?, 2700.0);
 
     let largest = Committee::start(16, "")?;
-    let [used] = usage([&largest.daemons()], Duration::from_secs(30));
+    std::thread::sleep(SETTLE);
+    let [used] = usage([&largest.daemons()], WINDOW);
     let health = if largest.run(&["quorum"]).0 == Some(0) { "healthy" } else { "not healthy" };
     let (code, history) = largest.run(&["history", "--json"]);
     assert_eq!(code, Some(0), "`history` failed");
     let actions = history.lines().count();
-    println!("16 members: {:.2} % of a core, {:.1} MiB", used.cpu, used.memory);
-    table.plain("16 members under `up` for 30 s", &format!("{health}, {actions} receipts"), "healthy, 0 receipts");
+    table.cost("Idle CPU of 16 members", "%", used.cpu, Some(3.0));
+    table.cost("Idle memory (Pss) of 16 members", "MiB", used.memory, None);
+    table.plain("16 members under `up`, meanwhile", &format!("{health}, {actions} receipts"), "healthy, 0 receipts");
     Ok(())
 }
 
@@ -46,12 +49,16 @@ fn repair_ms(table: &mut Table, members: usize, kills: usize) -> Result<f64, Una
 fn hang_ms() -> Result<f64, Unavailable> {
     let committee = Committee::start(3, "")?;
     let trial = |n: usize| replacement_ms(&committee, &format!("p{}", n % 3), Signal::STOP);
-    Ok(median((0..crate::trials("ZETA_BFT_STOPS", 25)).map(trial)))
+    Ok(median((0..crate::trials("ZETA_BFT_STOPS", 15)).map(trial)))
 }
 
-pub fn replacement_ms(committee: &Committee, subject: &str, fault: Signal) -> f64 {
+fn replacement_ms(committee: &Committee, subject: &str, fault: Signal) -> f64 {
     committee.await_healthy();
-    std::thread::sleep(HANDS_OFF);
+    if fault == Signal::STOP {
+        rest_before_hang();
+    } else {
+        std::thread::sleep(HANDS_OFF);
+    }
 
     let pid = committee.unit(subject).main_pid.expect("a healthy wrapper runs");
     let sent = clock::now();

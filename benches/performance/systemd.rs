@@ -10,24 +10,29 @@
 //! | `floor, wrapper's settings` | the same, for a copy of the wrapper's unit file |
 //! | `unit` | zeta-bft; the unit is the same as `floor`'s |
 //! | `wrapper` | zeta-bft; a persona's unit as shipped |
-//! | `watchdog-1s` | systemd, with `WatchdogSec=1s` and `RestartSec=0` |
+//! | `watchdog` | systemd, with a `WatchdogSec=` of a hang's `patience`, and `RestartSec=0` |
 
 use crate::driver::Trial;
+use crate::idle::{serf_members, start_serf};
+use crate::local::{PATIENCE, Process, rest_before_hang, signal};
 use crate::table::{Table, median, quantile};
+use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;
-use testkit::system::lab::Unavailable;
+use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
+use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_host::clock;
 
 /// This program's path inside the node.
-const DRIVER: &str = "/usr/local/bin/zeta-bft-bench";
+pub const DRIVER: &str = "/usr/local/bin/zeta-bft-bench";
 
 pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailable> {
     let node = set_up(stage)?;
-    let trials = drive(&node, crate::trials("ZETA_BFT_KILLS", 50), crate::trials("ZETA_BFT_STOPS", 25));
+    let stops = crate::trials("ZETA_BFT_STOPS", 15);
+    let trials = drive(&node, crate::trials("ZETA_BFT_KILLS", 50), stops);
     node.verify();
     print_stages(&node, &trials);
 
@@ -38,8 +43,27 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     table.ratio("Kill to new wrapper, systemd", "ms", wrapper, peer("kill", "floor"), Some(1.41));
     table.ratio("The same", "ms", wrapper, peer("kill", "floor, wrapper's settings"), None);
     table.ratio("Kill to new plain unit, systemd", "ms", time("kill", "unit"), peer("kill", "floor"), None);
-    table.ratio("Hang to new wrapper, systemd", "ms", time("stop", "wrapper"), peer("stop", "watchdog-1s"), Some(0.78));
+
+    let hang = time("stop", "wrapper");
+    table.ratio("Hang to new wrapper, systemd", "ms", hang, peer("stop", "watchdog"), None);
+    let serf = start_serf()?;
+    let noticed = median((0..stops).map(|_| detection_ms(&serf[2])));
+    table.ratio("The same", "ms", hang, ("serf notices a hang", noticed), Some(0.45));
     Ok(())
+}
+
+/// The time from stopping a serf agent until another lists it as failed.
+fn detection_ms(agent: &Process) -> f64 {
+    rest_before_hang();
+    let sent = clock::now();
+    signal(agent.pid(), Signal::STOP);
+    let has_failed = await_true(PATIENCE, || serf_members("failed") == 1);
+    let time = clock::now().saturating_since(sent);
+
+    signal(agent.pid(), Signal::CONT);
+    assert!(has_failed, "serf did not notice the hang");
+    assert!(await_true(PATIENCE * 2, || serf_members("alive") == 3), "the serf agent did not rejoin");
+    time.as_secs_f64() * 1000.0
 }
 
 /// Kills each contestant `kills` times, and stops each `stops` times.
@@ -49,6 +73,12 @@ pub fn drive(node: &Node, kills: usize, stops: usize) -> Vec<Trial> {
     done.expect_ok().lines().map(|line| serde_json::from_str(line).expect("a trial")).collect()
 }
 
+pub fn install_driver(node: &Node) -> std::io::Result<()> {
+    let place = node.machine.file(DRIVER);
+    fs::create_dir_all(place.parent().unwrap_or(&place))?;
+    fs::copy(std::env::current_exe()?, &place).map(drop)
+}
+
 pub fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
     let service = |restart: &str| {
         format!("[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n{restart}\n")
@@ -56,14 +86,13 @@ pub fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
     let config = Config::drilling().ticking_every("60s").service("bench", &service("Restart=no"), "");
     let node = Node::healthy_with(stage, &config)?;
 
-    let place = node.machine.file(DRIVER);
-    fs::create_dir_all(place.parent().unwrap_or(&place))?;
-    fs::copy(std::env::current_exe()?, &place)?;
+    install_driver(&node)?;
 
     let like_wrapper = include_str!("../../deploy/systemd/zeta-otto.service")
         .replace("/usr/bin/zeta-bft wrap --persona otto", &format!("{DRIVER} feed"))
         .replace("wrap-otto", "wrap-floor");
-    let watchdog = service("Type=notify\nWatchdogSec=1s\nRestart=always\nRestartSec=0")
+    let patience = Timing::default().hang.patience.as_millis();
+    let watchdog = service(&format!("Type=notify\nWatchdogSec={patience}ms\nRestart=always\nRestartSec=0"))
         .replace("/bin/sleep infinity", &format!("{DRIVER} feed"));
     let units = [
         ("restart-0", service("Restart=always\nRestartSec=0")),

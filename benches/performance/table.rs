@@ -15,9 +15,9 @@ impl Table {
         self.0.push(format!("| {what} | {ours:.2} {unit} | {name}: {theirs:.2} {unit} | {ratio:.2} | {target} |"));
     }
 
-    /// Adds a row for the extra cost of an optional feature. `target` is the highest acceptable cost.
-    pub fn added(&mut self, what: &str, unit: &str, cost: f64, target: Option<f64>) {
-        self.plain(what, &format!("{cost:+.2} {unit}"), &verdict(cost, target));
+    /// Adds a cost that has no baseline. `target` is the highest acceptable cost.
+    pub fn cost(&mut self, what: &str, unit: &str, cost: f64, target: Option<f64>) {
+        self.plain(what, &format!("{cost:.2} {unit}"), &verdict(cost, target));
     }
 
     /// Adds a time that has no baseline. `target` is the highest acceptable time.

@@ -64,7 +64,7 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     let cpu = share("") - MOCKS.map(share).iter().sum::<f64>();
     let mib = pss_mib(&Vec::from_iter(memory::daemons(&node).into_values()));
 
-    for (((name, pids), before), target) in peers.iter().zip(peers_before).zip([Some(1.0), None]) {
+    for (((name, pids), before), target) in peers.iter().zip(peers_before).zip([Some(0.5), None]) {
         table.ratio("CPU of a quiet node", "%", cpu, (name, percent(cpu_nanos(pids) - before)), target);
         table.ratio("Memory (Pss) of a quiet node", "MiB", mib, (name, pss_mib(pids)), None);
     }

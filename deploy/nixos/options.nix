@@ -227,7 +227,7 @@ in
   policy = mkOption {
     inherit (toml) type;
     default = { };
-    example = { node_per_day = 30; hang.patience = "600ms"; };
+    example = { node_per_day = 30; hang.patience = "5s"; };
     description = "Timing and limits, as in `[policy]` of node.toml.";
   };
   page = nullable

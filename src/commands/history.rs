@@ -14,7 +14,7 @@ use super::terminal::Terminal;
 use action::load_step_names;
 use jiff::Timestamp;
 use retries::{EntryVisibility, RetrySeries};
-use std::borrow::Borrow;
+use std::cell::LazyCell;
 use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{HistoryEvent, HistoryReader};
@@ -26,6 +26,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
 use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::receipts::is_retry;
 use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::{HistoryLineParts, JsonHistoryEntry, RunbookRecord, is_checkpoint};
 
@@ -102,17 +103,11 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
                 // Have the warden check the name. A misspelt subject would otherwise just show an empty history.
                 block_on(async { ask_warden_for_history(paths, &args).await.map(drop) })?;
             }
-            // Text output reads the journal twice, because only later entries show whether a step helped, and
-            // where a series of retries ends.
-            let first_pass = match HistoryReader::open(&journal) {
-                Ok(reader) if !args.json => Some(reader),
-                _ => None,
-            };
-            let actions = first_pass.into_iter().flatten().filter_map(|event| match event {
-                HistoryEvent::Action(entry) => Some(entry),
-                _ => None,
-            });
-            print_events(&args, reader, &Hindsight::from_entries(paths, &args, actions), paths)
+            let since_ms = args.since.map_or(0, |since| since.as_millisecond().try_into().unwrap_or(0));
+            let read_again = || std::iter::once(&journal).flat_map(|path| HistoryReader::open(path));
+            let results = RepairResults::load(paths, read_again().flat_map(HistoryReader::actions));
+            let selected = read_again().flat_map(|reader| reader.select(args.subject(), since_ms).actions());
+            print_events(&args, reader.select(args.subject(), since_ms), &results, selected, paths)
         }
         Err(error) => {
             let problem = format!("cannot read {}: {error}", journal.display());
@@ -125,8 +120,9 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             }
 
             let actions = block_on(recent_actions(paths, &args))?;
-            let hindsight = Hindsight::from_entries(paths, &args, actions.iter());
-            let code = print_events(&args, actions.into_iter().map(HistoryEvent::Action), &hindsight, paths)?;
+            let results = RepairResults::load(paths, actions.iter());
+            let selected = || actions.iter().filter(|entry| !args.is_before_since(&entry.at)).cloned();
+            let code = print_events(&args, selected().map(HistoryEvent::Action), &results, selected(), paths)?;
             warn(&format!("showing recent repairs only: {problem}; {hint}"));
             Ok(code)
         }
@@ -143,9 +139,8 @@ fn resolve_subject(paths: &Paths, typed: &str, offline: bool) -> Result<String, 
 
     // If the journal has repairs under exactly this name, use it as typed. Otherwise a removed subject's name could be
     // taken for the unit name of a current subject, and its history could not be shown.
-    let has_repairs = |mut reader: HistoryReader| {
-        reader.any(|event| matches!(event, HistoryEvent::Action(entry) if entry.subject == typed))
-    };
+    let has_repairs =
+        |reader: HistoryReader| reader.select(Some(typed), 0).actions().any(|entry| entry.subject == typed);
     let names = NameResolver::for_subjects(zeta_bft_config::load(paths).ok().as_ref());
     if names.contains(typed) || HistoryReader::open(&paths.journal()).is_ok_and(has_repairs) {
         return Ok(typed.to_owned());
@@ -185,34 +180,14 @@ fn ask_for_running_steps(paths: &Paths, args: &Args) -> Result<NodeOverview, Fai
     Ok(overview.unwrap_or_default())
 }
 
-/// The facts about an entry that only later entries show: whether its step helped, and whether it is part of a series
-/// of retries.
-struct Hindsight {
-    results: RepairResults,
-    retries: RetrySeries,
-}
-
-impl Hindsight {
-    /// Reads all `entries` to find the series of retries that `args` selects.
-    fn from_entries<E: Borrow<HistoryEntry>>(paths: &Paths, args: &Args, entries: impl Iterator<Item = E>) -> Self {
-        let mut retries = RetrySeries::default();
-        let mut entries = entries.inspect(|entry| {
-            let entry: &HistoryEntry = entry.borrow();
-            if args.passes_filters(Some(&entry.subject), &entry.at) {
-                retries.add(entry);
-            }
-        });
-        let results = RepairResults::load(paths, entries.by_ref());
-        entries.for_each(drop);
-        Self { results, retries }
-    }
-}
-
-/// Prints the events that `args` selects and the steps that are still running. Then warns of gaps in the history.
+/// Prints `events` and the steps that are still running. Then warns of gaps in the history.
+///
+/// `same_actions` repeats the actions among `events`. It is read only to find where a series of retries ends.
 fn print_events(
     args: &Args,
     events: impl Iterator<Item = HistoryEvent>,
-    hindsight: &Hindsight,
+    results: &RepairResults,
+    same_actions: impl Iterator<Item = HistoryEntry>,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
     let NodeOverview { view, .. } = ask_for_running_steps(paths, args)?;
@@ -221,27 +196,24 @@ fn print_events(
     let mut code = ExitCode::SUCCESS;
     let terminal = Terminal::stdout();
     let actions = load_step_names(paths);
+    let retries = LazyCell::new(|| RetrySeries::among(same_actions));
 
     for event in events {
         let line = match event {
             HistoryEvent::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
-            HistoryEvent::Action(entry) if args.passes_filters(Some(&entry.subject), &entry.at) => {
+            HistoryEvent::Action(entry) => {
                 if args.json {
                     json_line(&JsonHistoryEntry::new(&entry))?
                 } else {
-                    let folded = match hindsight.retries.folding(&entry) {
+                    let visibility = if is_retry(&entry) { retries.folding(&entry) } else { EntryVisibility::Shown };
+                    let folded = match visibility {
                         EntryVisibility::Shown => String::new(),
                         EntryVisibility::Folded => continue,
                         EntryVisibility::EndsFoldedSeries(count) => {
                             terminal.wrap_lines(&retries::folded_line(&entry.subject, count))
                         }
                     };
-                    folded
-                        + &receipt_text(
-                            &hindsight.results.reword_outcome(actions.with_display_name(entry)),
-                            terminal,
-                            "",
-                        )
+                    folded + &receipt_text(&results.reword_outcome(actions.with_display_name(entry)), terminal, "")
                 }
             }
             HistoryEvent::Order(entry) if args.operator && args.passes_filters(entry.subject.as_deref(), &entry.at) => {
@@ -251,13 +223,12 @@ fn print_events(
                     terminal.wrap(&entry.to_line(), CONTINUATION_INDENT) + "\n"
                 }
             }
-            HistoryEvent::Action(entry) if args.is_before_since(&entry.at) => {
-                // This entry is older than `--since`. Records missing before it are outside the requested period
-                // too, so do not warn about them.
-                gaps.retain(|(_, last)| *last > entry.seq);
+            HistoryEvent::Earlier { seq } => {
+                // Records that are missing before it are outside the requested period too.
+                gaps.retain(|(_, last)| *last > seq);
                 continue;
             }
-            HistoryEvent::Action(_) | HistoryEvent::Order(_) => continue,
+            HistoryEvent::Order(_) => continue,
             HistoryEvent::Missing { first, last } => {
                 gaps.push((first, last));
                 continue;

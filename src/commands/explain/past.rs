@@ -28,7 +28,7 @@ pub(super) struct RecordedRepairs {
 
 /// Reads the repairs of `about`, a subject or an episode, from the journal. For a subject, keeps only the latest ones.
 pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
-    let mut history = HistoryReader::open(&paths.journal())?;
+    let mut history = HistoryReader::open(&paths.journal())?.select(Some(about), 0);
     let mut actions = Vec::new();
     let mut approvals = Vec::new();
     let mut has_gaps = false;
@@ -45,6 +45,7 @@ pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
     for event in history.by_ref() {
         match event {
             HistoryEvent::Action(entry) => add(entry),
+            HistoryEvent::Earlier { .. } => {}
             HistoryEvent::Order(order) => approvals.extend(order.into_approval()),
             HistoryEvent::Missing { .. } | HistoryEvent::Unreadable { .. } => has_gaps = true,
         }

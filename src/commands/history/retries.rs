@@ -27,9 +27,15 @@ pub(super) enum EntryVisibility {
 }
 
 impl RetrySeries {
-    /// Adds `entry` to its subject's series if it is a retry, or else ends that series. Call it for each entry, oldest
-    /// first.
-    pub(super) fn add(&mut self, entry: &HistoryEntry) {
+    /// Finds the series among `entries`, which are oldest first.
+    pub(super) fn among(entries: impl Iterator<Item = HistoryEntry>) -> Self {
+        let mut retries = Self::default();
+        entries.for_each(|entry| retries.add(&entry));
+        retries
+    }
+
+    /// Adds `entry` to its subject's series if it is a retry, or else ends that series.
+    fn add(&mut self, entry: &HistoryEntry) {
         let before = self.latest_retries.remove(&entry.subject);
         if !is_retry(entry) {
             return;

@@ -15,10 +15,17 @@ use zeta_bft_journal::reader::RecordReader;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::receipts::history_entry;
 
+/// How many events are read between two syncs of the journal.
+const EVENTS_PER_SYNC: usize = 512;
+
 #[derive(Debug)]
 pub(crate) enum HistoryEvent {
     /// An action that has ended.
     Action(HistoryEntry),
+    /// An action from before the time that the reader was asked for.
+    Earlier {
+        seq: u64,
+    },
     Order(OrderEntry),
     /// A range of journal records that is in neither the archive nor the live journal. Some of its receipts may
     /// survive, because compaction copies the newest ones forward. Those follow as separate events.
@@ -47,9 +54,9 @@ pub(crate) struct HistoryReader {
     /// The live journal, which is read after the archive. It is opened before the archive is listed, so that no records
     /// are missed if the warden compacts it in the meantime.
     journal: Option<File>,
-    /// The sequence number of the last record that is synced to disk. Later records are not shown, because a crash
-    /// could still lose them (safety rule S9).
-    last_synced_seq: u64,
+    /// The live journal again. It is synced before the events that were read from it are returned, because a crash could
+    /// otherwise still lose them (safety rule S9).
+    journal_to_sync: File,
     segments: VecDeque<Segment>,
     /// The file being read, and its archive segment (`None` for the live journal).
     current: Option<(RecordReader<File>, Option<Segment>)>,
@@ -61,18 +68,14 @@ pub(crate) struct HistoryReader {
     /// and this is used to recognise those duplicates.
     last_orders: BTreeMap<(OrderKind, Option<String>), Vec<u8>>,
     open_intents: BTreeMap<u64, (Receipt, Envelope)>,
+    about: Option<String>,
+    since_ms: u64,
 }
 
 impl HistoryReader {
-    /// Opens the live journal at `path`, syncs it to disk, and lists the archived files that precede it.
+    /// Opens the live journal at `path`, and lists the archived files that precede it.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let journal = files::open_no_follow(path)?;
-        let synced = RecordReader::new(&journal).flatten().last().map_or(0, |record| record.seq);
-        match journal.sync_data() {
-            // Ignore this error: read-only media have nothing to sync.
-            Err(error) if matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput) => {}
-            result => result?,
-        }
 
         let archive = Archive::for_journal(path);
         let mut ready = VecDeque::new();
@@ -83,8 +86,8 @@ impl HistoryReader {
 
         Ok(Self {
             journal_path: path.to_owned(),
+            journal_to_sync: journal.try_clone()?,
             journal: Some(journal),
-            last_synced_seq: synced,
             segments: segments.into(),
             current: None,
             pending_events: ready,
@@ -92,6 +95,20 @@ impl HistoryReader {
             last_receipt_seq: 0,
             last_orders: BTreeMap::new(),
             open_intents: BTreeMap::new(),
+            about: None,
+            since_ms: 0,
+        })
+    }
+
+    /// Leaves out the finished actions that are not `about` this subject or episode, or that ended before `since_ms`.
+    pub(crate) fn select(self, about: Option<&str>, since_ms: u64) -> Self {
+        Self { about: about.map(str::to_owned), since_ms, ..self }
+    }
+
+    pub(crate) fn actions(self) -> impl Iterator<Item = HistoryEntry> {
+        self.filter_map(|event| match event {
+            HistoryEvent::Action(entry) => Some(entry),
+            _ => None,
         })
     }
 
@@ -101,11 +118,24 @@ impl HistoryReader {
         self.open_intents.values().map(|(intent, envelope)| history_entry(intent, envelope, None))
     }
 
+    /// Queues the next events, once they are on disk.
+    fn read_batch(&mut self) {
+        while self.pending_events.len() < EVENTS_PER_SYNC && self.advance().is_some() {}
+
+        // Read-only media have nothing to sync.
+        if !self.pending_events.is_empty()
+            && let Err(error) = self.journal_to_sync.sync_data()
+            && !matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput)
+        {
+            self.pending_events.clear();
+            self.report_unreadable(None, error.to_string());
+        }
+    }
+
     /// Reads one record or opens the next file; `None` at the end.
     fn advance(&mut self) -> Option<()> {
         let Some((mut reader, segment)) = self.current.take() else { return self.open_next() };
         match reader.next() {
-            Some(Ok(stored)) if segment.is_none() && stored.seq > self.last_synced_seq => {}
             Some(Ok(stored)) => {
                 if let Err(error) = self.process_record(&stored) {
                     self.report_unreadable(segment.as_ref(), format!("cannot decode record {}: {error}", stored.seq));
@@ -187,7 +217,16 @@ impl HistoryReader {
             self.open_intents.insert(receipt.seq, (receipt, envelope));
         } else {
             let intent = receipt.intent.and_then(|seq| self.open_intents.remove(&seq));
-            self.pending_events.push_back(HistoryEvent::Action(history_entry(&receipt, &envelope, intent.as_ref())));
+            let is_wanted = |about: &String| receipt.subject.as_str() == about || receipt.episode.to_string() == *about;
+            if receipt.wall_ms < self.since_ms {
+                self.pending_events.push_back(HistoryEvent::Earlier { seq: receipt.seq });
+            } else if self.about.as_ref().is_none_or(is_wanted) {
+                self.pending_events.push_back(HistoryEvent::Action(history_entry(
+                    &receipt,
+                    &envelope,
+                    intent.as_ref(),
+                )));
+            }
         }
     }
 }
@@ -196,8 +235,8 @@ impl Iterator for HistoryReader {
     type Item = HistoryEvent;
 
     fn next(&mut self) -> Option<HistoryEvent> {
-        while self.pending_events.is_empty() {
-            self.advance()?;
+        if self.pending_events.is_empty() {
+            self.read_batch();
         }
         self.pending_events.pop_front()
     }

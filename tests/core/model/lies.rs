@@ -139,7 +139,14 @@ impl Node {
             words::attest(&episode.subject, episode.incarnation, class, header.observed_at)
         };
         let attestations = liar.episodes.values().map(said).collect();
-        Some(Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: JournalHead::default() })
+        Some(Heartbeat {
+            header,
+            attestations,
+            health: 0,
+            heads: Vec::new(),
+            receipt: JournalHead::default(),
+            interval_ms: u32::MAX,
+        })
     }
 }
 

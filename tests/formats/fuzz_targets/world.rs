@@ -182,6 +182,7 @@ pub(crate) fn heartbeat(of: &str, seq: u64, health: u32) -> Heartbeat {
         health,
         heads: Vec::new(),
         receipt: JournalHead::default(),
+        interval_ms: 0,
     }
 }
 

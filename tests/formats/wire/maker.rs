@@ -158,6 +158,7 @@ impl Maker {
             health: self.u32(),
             heads: self.many(4, Self::heartbeat_head),
             receipt: JournalHead { seq: self.u64(), hash: self.digest() },
+            interval_ms: 0,
         }
     }
     pub fn heartbeat_head(&mut self) -> Head {

@@ -518,11 +518,3 @@ pub fn processes_naming(dir: &Path) -> Vec<u32> {
     });
     found
 }
-
-/// The lines that the manual gives for a small node.
-pub fn small_node_timings() -> String {
-    let manual =
-        std::fs::read_to_string(crate::in_repository("docs/configuration.md")).expect("the manual is readable");
-    let (_, section) = manual.split_once("## A small node").expect("the manual has the section");
-    section.split("```").nth(1).and_then(|block| block.strip_prefix("toml")).expect("it has a block of TOML").to_owned()
-}

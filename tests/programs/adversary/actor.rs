@@ -404,7 +404,14 @@ impl Actor {
             words::attest(&episode.subject, self.run(episode), class, clock::now())
         });
         let attestations = attestations.collect();
-        Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: JournalHead::default() }
+        Heartbeat {
+            header,
+            attestations,
+            health: 0,
+            heads: Vec::new(),
+            receipt: JournalHead::default(),
+            interval_ms: 1000,
+        }
     }
 
     fn run(&self, episode: &EpisodeStatement) -> Incarnation {

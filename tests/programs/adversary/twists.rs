@@ -43,7 +43,7 @@ pub fn twisted(vote: &mut Vote, twist: Twist, earlier: Option<&Vote>) {
         Twist::OtherRung => vote.rung.0 += 1,
         Twist::OtherSetEpoch => vote.set_epoch.0 += 1,
         Twist::OldObservation => {
-            attestation.observed_at = attestation.observed_at - Duration::from_secs(3);
+            attestation.observed_at = attestation.observed_at - Duration::from_secs(5);
             header.observed_at = attestation.observed_at;
         }
         Twist::FutureObservation => {

@@ -48,15 +48,19 @@ fn assert_no_repair_and_no_page(node: &Node) {
 }
 
 #[test]
-fn the_manuals_timings_for_a_small_node_are_applied_quietly_and_repair_a_kill_and_a_hang() {
+fn slower_timings_are_applied_without_an_accusation_and_repair_a_kill_and_a_hang() {
     let node = start(|_| Config::default().all_personas(&tick("date", "1h")));
     let drop_ins = node.paths.config().join("conf.d");
     std::fs::create_dir_all(&drop_ins).unwrap();
-    std::fs::write(drop_ins.join("small.toml"), testkit::committee::small_node_timings()).unwrap();
+    let quick = "[policy]\nheartbeat = '250ms'\nhang.patience = '600ms'\n";
 
-    node.ask(&["apply"]);
-    node.wait_healthy();
+    for timings in [quick, ""] {
+        std::fs::write(drop_ins.join("timings.toml"), timings).unwrap();
+        node.ask(&["apply"]);
+        node.wait_healthy();
+    }
     assert_no_repair_and_no_page(&node);
+    assert!(!node.log().contains("/agent verdict=DOWN class=\"HANG\""), "{}", node.log());
 
     for (subject, fault) in [("lior", Signal::KILL), ("otto", Signal::STOP)] {
         let old = node.unit(subject);

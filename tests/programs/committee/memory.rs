@@ -49,7 +49,7 @@ fn repair(node: &Node, times: usize) {
 
 #[test]
 fn the_warden_and_an_agent_do_not_grow_with_further_repairs() {
-    let config = Config::default().with("[policy]\nheartbeat = '100ms'\n[policy.crash]\nsettle = '200ms'\n");
+    let config = Config::default().with("[policy]\nheartbeat = '100ms'\nping = '100ms'\n");
     let node = TestDir::new().up(&config, &["--drill"]);
     let daemons = [node.warden().unwrap(), node.pid("otto/agent")];
     repair(&node, WARM_UP);

@@ -15,6 +15,7 @@ use zeta_bft_host::ownership::{FileKind, FileSystemView};
 use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config_path};
 use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
+use zeta_bft_journal::reader::{ReadError, RecordReader};
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source;
@@ -218,14 +219,16 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
 
     // Do not follow links, and limit the size of the read, because the unprivileged warden owns the journal's
     // directory.
-    let mut bytes = Vec::new();
-    let read_limit = journal::MAX_FILE + 1;
-    match files::open_no_follow(path).and_then(|file| file.take(read_limit).read_to_end(&mut bytes)) {
-        Ok(_) => {
-            if let Some(damage) = journal::scan(&bytes).damage {
-                let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
-                section.error("journal-damaged", &file, text, restore_advice);
-            }
+    let find_damage = |opened: std::fs::File| match RecordReader::new(opened.take(journal::MAX_FILE + 1)).last() {
+        Some(Err(ReadError::Damaged(damage))) => Ok(Some(damage)),
+        Some(Err(ReadError::Io(error))) => Err(error),
+        Some(Ok(_)) | None => Ok(None),
+    };
+    match files::open_no_follow(path).and_then(find_damage) {
+        Ok(None) => {}
+        Ok(Some(damage)) => {
+            let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
+            section.error("journal-damaged", &file, text, restore_advice);
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             section.skipped("journal-unread", &file, "the journal was not checked: run as root to read it");

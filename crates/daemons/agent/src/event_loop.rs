@@ -291,8 +291,6 @@ impl<C: StatementCodec> EventLoop<C> {
                 debug!(subject = %attestation.subject, verdict = %attestation.verdict, reason = %attestation.reason, "verdict changed");
             }
             AgentEvent::Abstains { reason: "self_unwell" } if self.pace.is_slow() => {}
-            // While the agent is idle, log votes only at debug level. Otherwise a lasting fault would fill the log with
-            // renewed votes.
             AgentEvent::Voted { is_renewal: true, .. } => {}
             AgentEvent::VerdictChanged(attestation) => {
                 let class = attestation.class.map(|class| class.as_str());

@@ -55,7 +55,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let text = config::default_up_toml(false);
+        let text = config::default_up_toml(false) + "\n[policy.hang]\npatience = '600ms'\n";
         let mut settings = config::parse(&text, "node.toml", &Paths::below(dir.path())).unwrap();
         for persona in settings.personas.values_mut() {
             persona.agent_metrics.set_port(0);
@@ -197,7 +197,7 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl WardenService for FakeWarden {
     async fn nonce(&self, _: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
-        Ok(Response::new(v1::NonceResponse { nonce: vec![5; 16] }))
+        Ok(Response::new(v1::NonceResponse { nonce: vec![5; 16], interval_ms: 250 }))
     }
 
     async fn open_session(

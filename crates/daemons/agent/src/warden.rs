@@ -96,6 +96,7 @@ async fn run_connection(
     let mut episodes = await_response("watch", client.watch_episodes(v1::WatchEpisodesRequest {})).await?;
     let answer = await_response("nonce", client.nonce(v1::NonceRequest {})).await?;
     let nonce = parse_nonce("nonce", &answer.nonce)?;
+    sender.send_local(LoopMessage::Input(AgentInput::WardenExpects { interval_ms: answer.interval_ms })).await?;
 
     let (requests, mut session_requests) = mpsc::channel(2);
     let (submissions, outgoing) = mpsc::channel(SUBMISSION_CAPACITY);

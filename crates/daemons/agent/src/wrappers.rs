@@ -128,7 +128,7 @@ impl WrapperObserver {
             tokio::select! {
                 biased;
                 () = units.changed() => {
-                    let current_run = units.state(&self.subject).map(|unit| (unit.incarnation, unit.main_pid));
+                    let current_run = units.state(&self.subject).map(|unit| (unit.incarnation, unit.main_pid, unit.is_running()));
                     if current_run != run {
                         run = current_run;
                         link = None;

@@ -27,7 +27,6 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_core::protocol::warden::{PeerFacts, PeerUnit, WardenAnswer, WardenEvent, WardenInput};
 use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::limits::InboxLane;
 use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess};
 use zeta_bft_net::v1;
@@ -163,9 +162,6 @@ impl<B: Backend> AgentsSocket<B> {
     /// Parses an agent's submission and queues it for the engine. A malformed one is counted and dropped.
     async fn enqueue_submission(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
         match parse_submission(submission) {
-            Ok(WardenInput::StatementSubmitted(vote)) if InboxLane::for_envelope(&vote) == InboxLane::Vote => {
-                self.mailbox.vote(vote).await
-            }
             Ok(input) => self.mailbox.submit(input).await,
             Err(error) => {
                 tracing::debug!(%error, "ignoring a malformed statement");
@@ -262,7 +258,10 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
         let peer = self.collect_peer_facts(calling_process(&request)?).await?;
         match self.mailbox.request(|reply| WardenInput::NonceWanted { peer, reply }).await? {
-            WardenAnswer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
+            WardenAnswer::Nonce(nonce) => {
+                let interval_ms = self.policy.timing.heartbeat_ms();
+                Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec(), interval_ms }))
+            }
             other => Err(refusal_status(other)),
         }
     }

@@ -7,7 +7,7 @@
 use super::forecasts::K3sForecasts;
 use super::inspect_socket::Committee;
 use super::journal_thread::{JournalThread, PendingRecord};
-use super::mailbox::{EngineCall, Inbox, WardenSnapshot};
+use super::mailbox::{EngineCall, Inbox, STATEMENT_QUEUE_CAPACITY, WardenSnapshot};
 use super::outages::OutageKeeper;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
@@ -170,6 +170,7 @@ impl<B: Backend> Engine<B> {
 
             let sleep_time = self.sleep_time();
             let mut earlier_inputs = Vec::new();
+            let mut submissions = Vec::new();
             let input = tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
@@ -189,8 +190,9 @@ impl<B: Backend> Engine<B> {
                     None => break Err(EngineError::WatchEnded),
                 },
                 Some(answer) = inbox.answers.recv() => Some(answer),
-                Some(vote) = inbox.votes.recv() => Some(vote),
-                Some(statement) = inbox.statements.recv() => Some(statement),
+                1.. = inbox.statements.recv_many(&mut submissions, STATEMENT_QUEUE_CAPACITY) => {
+                    Some(WardenInput::Submissions(submissions))
+                }
                 Some(call) = inbox.calls.recv() => self.handle_call(call),
                 () = tokio::time::sleep(sleep_time) => {
                     self.has_changed = true;
@@ -285,7 +287,7 @@ impl<B: Backend> Engine<B> {
                 pending.push_back(WardenInput::Timer);
             }
 
-            let is_routine = matches!(input, WardenInput::StatementSubmitted(_) | WardenInput::Timer);
+            let is_routine = matches!(input, WardenInput::Submissions(_) | WardenInput::Timer);
             let version_before = self.core.status_version();
             let effects = self.core.step(self.stepped_at, self.stepped_ms, input);
             self.has_changed |= !is_routine || !effects.is_empty() || version_before != self.core.status_version();

@@ -1,7 +1,7 @@
 //! Bounded queues from the warden's sockets to its event loop (the engine), one per kind of input so that no kind
 //! displaces another.
 //!
-//! The engine drains challenge answers first, then votes, then heartbeats and proofs, then other requests. If a queue
+//! The engine drains challenge answers first, then all queued statements at once, then other requests. If a queue
 //! is full, its senders wait in turn, so a flood slows only its own connection. Only [`Mailbox::challenge_left`] drops
 //! its message instead of waiting.
 //!
@@ -23,8 +23,7 @@ use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
 
 const ANSWER_QUEUE_CAPACITY: usize = 64;
-const VOTE_QUEUE_CAPACITY: usize = 256;
-const STATEMENT_QUEUE_CAPACITY: usize = 64;
+pub(super) const STATEMENT_QUEUE_CAPACITY: usize = 256;
 const CALL_QUEUE_CAPACITY: usize = 64;
 
 /// The warden is shutting down, or its engine has stopped.
@@ -68,7 +67,6 @@ pub(super) enum EngineCall {
 /// The receiving ends of the warden's input queues, which its event loop reads.
 pub(super) struct Inbox {
     pub(super) answers: mpsc::Receiver<WardenInput>,
-    pub(super) votes: mpsc::Receiver<WardenInput>,
     pub(super) statements: mpsc::Receiver<WardenInput>,
     pub(super) calls: mpsc::Receiver<EngineCall>,
     pub(super) state_changed: watch::Sender<()>,
@@ -78,7 +76,6 @@ pub(super) struct Inbox {
 #[derive(Clone, Debug)]
 pub struct Mailbox {
     answers: mpsc::Sender<WardenInput>,
-    votes: mpsc::Sender<WardenInput>,
     statements: mpsc::Sender<WardenInput>,
     calls: mpsc::Sender<EngineCall>,
     news: watch::Receiver<()>,
@@ -92,21 +89,14 @@ impl Mailbox {
     /// Creates the queues to the engine, and returns their sending and receiving ends.
     pub(super) fn open(setup: LocalSetup) -> (Self, Inbox) {
         let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE_CAPACITY);
-        let (votes, votes_in) = mpsc::channel(VOTE_QUEUE_CAPACITY);
         let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE_CAPACITY);
         let (calls, calls_in) = mpsc::channel(CALL_QUEUE_CAPACITY);
         let (news_out, news) = watch::channel(());
         let next_reply = Arc::new(AtomicU64::new(0));
-        let inbox = Inbox {
-            answers: answers_in,
-            votes: votes_in,
-            statements: statements_in,
-            calls: calls_in,
-            state_changed: news_out,
-        };
+        let inbox = Inbox { answers: answers_in, statements: statements_in, calls: calls_in, state_changed: news_out };
         let visitors = QueryLimiter::default();
         let tracker = ProblemTracker::new(setup, clock::now());
-        (Self { answers, votes, statements, calls, news, visitors, next_reply, tracker }, inbox)
+        (Self { answers, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
 
     /// Tells the protocol core that a liveness challenge was sent to process `pid`. If the queue is full, the message
@@ -120,13 +110,8 @@ impl Mailbox {
         self.answers.send(WardenInput::ChallengeAnswered { pid, nonce }).await.map_err(|_| WardenStopping)
     }
 
-    /// Queues an agent's signed vote for the protocol core.
-    pub async fn vote(&self, vote: Envelope) -> Result<(), WardenStopping> {
-        self.votes.send(WardenInput::StatementSubmitted(vote)).await.map_err(|_| WardenStopping)
-    }
-
-    /// Queues an agent's message for the warden: a heartbeat, a proof of equivocation, or the agent's saved copy of a
-    /// receipt.
+    /// Queues an agent's message for the warden: a heartbeat, a vote, a proof of equivocation, or the agent's saved copy
+    /// of a receipt.
     pub(super) async fn submit(&self, input: WardenInput) -> Result<(), WardenStopping> {
         self.statements.send(input).await.map_err(|_| WardenStopping)
     }

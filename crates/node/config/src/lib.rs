@@ -40,7 +40,7 @@ pub mod tcp;
 mod templates;
 #[cfg(test)]
 mod tests;
-pub mod timing;
+mod timing;
 mod unapplied;
 mod unit_name;
 pub mod users;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use zeta_bft_core::protocol::policy::{BudgetPolicy, Policy, Timing};
+use std::time::Duration;
+use zeta_bft_core::protocol::policy::{BudgetPolicy, Policy};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_fleet::settings::FleetSettings;
@@ -77,18 +78,18 @@ impl Settings {
     }
 
     /// Relaxes the policy for a drill, in which faults are caused on purpose (`up --drill`, `[policy.drill]`). The wait
-    /// before a crash or hang repair is judged shrinks to at most one second. Budgets and cool-downs are lifted if
+    /// before a crash or hang repair is judged shrinks to two heartbeats. Budgets and cool-downs are lifted if
     /// requested. The policy digest does not change.
     #[must_use]
     pub fn into_drill(mut self, lift_budgets: bool, lift_cool_downs: bool) -> Self {
         let policy = Arc::make_mut(&mut self.policy);
-        let drill = Timing::drill();
+        let timing = &mut policy.timing;
         policy.drill = true;
-        policy.timing.crash.settle = policy.timing.crash.settle.min(drill.crash.settle);
-        policy.timing.hang.settle = policy.timing.hang.settle.min(drill.hang.settle);
+        timing.crash.settle = timing.heartbeat * 2;
+        timing.hang.settle = timing.heartbeat * 2;
         if lift_cool_downs {
-            policy.timing.cool_down = drill.cool_down;
-            policy.timing.cool_down_max = drill.cool_down_max;
+            timing.cool_down = Duration::ZERO;
+            timing.cool_down_max = Duration::ZERO;
         }
         if lift_budgets {
             policy.node_per_day = None;

@@ -1,123 +1,177 @@
 //! The timeouts in `[policy]`, and the relations between them that the protocol needs.
+//!
+//! An unwritten timeout has its default, unless that conflicts with a written one. It then yields as far as needed.
 
 use super::ConfigError;
 use crate::Inputs;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::certificate::MAX_AGE;
 use zeta_bft_core::protocol::policy::Timing;
-use zeta_bft_settings::merged::{Located, count_in_range};
-use zeta_bft_settings::toml_source::SourceLocation;
+use zeta_bft_settings::merged::count_in_range;
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{left} = {} must {relation} {right} = {}: {why}", humantime::format_duration(*.left_is), humantime::format_duration(*.right_is))]
-pub struct TimingError {
-    /// The `[policy]` key on the left side of the comparison that failed.
-    pub left: String,
-    pub left_is: Duration,
-    /// How `left` must compare with `right`, as worded in the error message, such as "not exceed".
-    pub relation: &'static str,
-    /// The key or limit that `left` is compared with.
-    pub right: String,
-    pub right_is: Duration,
-    /// Why the two durations must satisfy `relation`.
-    pub why: &'static str,
+const MINIMUM: Duration = Duration::from_millis(10);
+/// The margin by which a timeout yields if it must not equal its bound.
+const STEP: Duration = Duration::from_millis(1);
+const CLASSES: [&str; 4] = ["crash", "hang", "broken", "broken_k3s"];
+
+/// The timeouts, by their keys in `[policy]`.
+type Timeouts<'a> = BTreeMap<&'static str, &'a mut Duration>;
+
+/// How long one timeout may be, as a share of another.
+#[derive(Clone, Copy)]
+enum Share {
+    Quarter,
+    BelowHalf,
+    Half,
+    Below,
+    Whole,
+    Twice,
 }
 
-/// A relation between two timeouts: its wording in errors, and its predicate.
-type Relation = (&'static str, fn(Duration, Duration) -> bool);
+impl Share {
+    fn wording(self) -> &'static str {
+        match self {
+            Self::Quarter => "not exceed a quarter of",
+            Self::BelowHalf => "be less than half of",
+            Self::Half => "not exceed half of",
+            Self::Below => "be less than",
+            Self::Whole => "not exceed",
+            Self::Twice => "not exceed twice",
+        }
+    }
 
-const AT_LEAST: Relation = ("not be below", |a, b| a >= b);
-const AT_LEAST_TWICE: Relation = ("be at least twice", |a, b| a >= b * 2);
-const ABOVE: Relation = ("exceed", |a, b| a > b);
-const AT_MOST: Relation = ("not exceed", |a, b| a <= b);
-const AT_MOST_TWICE: Relation = ("not exceed twice", |a, b| a <= b * 2);
-const AT_MOST_QUARTER: Relation = ("not exceed a quarter of", |a, b| a * 4 <= b);
-const BELOW_HALF: Relation = ("be less than half of", |a, b| a < b / 2);
+    fn longest_part(self, whole: Duration) -> Duration {
+        match self {
+            Self::Quarter => whole / 4,
+            Self::BelowHalf => (whole / 2).saturating_sub(STEP),
+            Self::Half => whole / 2,
+            Self::Below => whole.saturating_sub(STEP),
+            Self::Whole => whole,
+            Self::Twice => whole * 2,
+        }
+    }
 
-/// Checks that a relation holds between two timeouts, each given with its name. `why` explains the rule in the error.
-fn require_relation(
-    (left, left_is): (&str, Duration),
-    (relation, holds): Relation,
-    (right, right_is): (&str, Duration),
+    fn shortest_whole(self, part: Duration) -> Duration {
+        match self {
+            Self::Quarter => part * 4,
+            Self::BelowHalf => (part + STEP) * 2,
+            Self::Half => part * 2,
+            Self::Below => part + STEP,
+            Self::Whole => part,
+            Self::Twice => part / 2,
+        }
+    }
+}
+
+/// The rule that the timeout `part` is at most a share of the timeout `whole`.
+struct Relation {
+    part: String,
+    share: Share,
+    whole: String,
     why: &'static str,
-) -> Result<(), TimingError> {
-    if holds(left_is, right_is) {
-        return Ok(());
-    }
-    Err(TimingError { left: left.into(), left_is, relation, right: right.into(), right_is, why })
 }
 
-/// Checks the relations between timeouts, and reports the first conflict.
-pub fn check(timing: &Timing) -> Result<(), TimingError> {
-    let minimum = ("the minimum", Duration::from_millis(10));
-    let max_age = ("the maximum vote age", MAX_AGE);
-    let heartbeat = ("heartbeat", timing.heartbeat);
-    let ping = ("ping", timing.ping);
-    let act = ("act_timeout", timing.act_timeout);
+/// The relations between timeouts. Each is listed as a `part` before it is a `whole`, so one pass can adjust them all.
+fn relations() -> Vec<Relation> {
+    let mut relations = Vec::new();
+    let mut require = |part: &str, share, whole: &str, why| {
+        relations.push(Relation { part: part.to_owned(), share, whole: whole.to_owned(), why });
+    };
 
-    for interval in
-        [heartbeat, ping, act, ("ladder_reset", timing.ladder_reset), ("page_interval", timing.page_interval)]
-    {
-        require_relation(interval, AT_LEAST, minimum, "a shorter interval would overload the node")?;
-    }
-    require_relation(("approval", timing.approval), AT_LEAST, act, "the operator would have no time to approve")?;
-
-    let classes =
-        [("crash", timing.crash), ("hang", timing.hang), ("broken", timing.broken), ("broken_k3s", timing.broken_k3s)];
-    for (name, class) in classes {
-        let [challenge, ttl, settle] = ["challenge", "vote_ttl", "settle"].map(|key| format!("{name}.{key}"));
-        let challenge = (challenge.as_str(), class.challenge);
-        let ttl = (ttl.as_str(), class.vote_ttl);
-        let settle = (settle.as_str(), class.settle);
-
-        require_relation(challenge, BELOW_HALF, ttl, "the answer must arrive before the votes expire")?;
-        require_relation(challenge, AT_MOST, act, "the challenge would take longer than the repair")?;
-        require_relation(ttl, AT_MOST_TWICE, act, "votes would stay valid long after their repair")?;
-        require_relation(ttl, AT_MOST, max_age, "`zeta-bft verify` would reject the receipt")?;
-        require_relation(heartbeat, AT_MOST_QUARTER, ttl, "votes must be renewed well before they expire")?;
-        require_relation(settle, AT_LEAST_TWICE, heartbeat, "agents need time to report whether the repair worked")?;
-    }
-
-    // Skip the crash class: its challenge timeout may be zero, because a crashed subject cannot answer anyway.
-    for (name, class) in &classes[1..] {
-        let why = "a subject needs time to answer before it is repaired";
-        require_relation((&format!("{name}.challenge"), class.challenge), AT_LEAST, minimum, why)?;
-    }
-
-    require_relation(
-        ("hang.patience", timing.hang.patience),
-        AT_LEAST_TWICE,
-        ping,
-        "one missed ping must not count as a hang",
-    )?;
-    let why = "the cool-down doubles up to that maximum";
-    require_relation(("cool_down", timing.cool_down), AT_MOST, ("cool_down_max", timing.cool_down_max), why)?;
-    let why = "an action must finish before it counts as unconfirmed";
-    require_relation(("unconfirmed_max", timing.unconfirmed_max), ABOVE, act, why)?;
+    require("act_timeout", Share::Whole, "approval", "the operator would have no time to approve");
+    require("act_timeout", Share::Below, "unconfirmed_max", "an action must finish before it counts as unconfirmed");
+    require("cool_down", Share::Whole, "cool_down_max", "the cool-down doubles up to that maximum");
+    require("ping", Share::Half, "hang.patience", "one missed ping must not count as a hang");
     let why = "a restarted k3s would be judged by votes about its previous run";
-    require_relation(
-        ("broken_k3s.settle", timing.broken_k3s.settle),
-        ABOVE,
-        ("broken_k3s.vote_ttl", timing.broken_k3s.vote_ttl),
-        why,
-    )
+    require("broken_k3s.vote_ttl", Share::Below, "broken_k3s.settle", why);
+
+    for class in CLASSES {
+        let [challenge, ttl, settle] = ["challenge", "vote_ttl", "settle"].map(|key| format!("{class}.{key}"));
+        require(&ttl, Share::Twice, "act_timeout", "votes would stay valid long after their repair");
+        require(&challenge, Share::BelowHalf, &ttl, "the answer must arrive before the votes expire");
+        require(&challenge, Share::Whole, "act_timeout", "the challenge would take longer than the repair");
+        require("heartbeat", Share::Quarter, &ttl, "votes must be renewed well before they expire");
+        require("heartbeat", Share::Half, &settle, "agents need time to report whether the repair worked");
+    }
+    relations
+}
+
+/// The shortest and longest value of a timeout.
+fn limits(key: &str) -> (Duration, Duration) {
+    match key {
+        "heartbeat" | "ping" | "act_timeout" | "ladder_reset" | "page_interval" => (MINIMUM, Duration::MAX),
+        // A crashed subject cannot answer, so its challenge may take no time.
+        "hang.challenge" | "broken.challenge" | "broken_k3s.challenge" => (MINIMUM, Duration::MAX),
+        // `zeta-bft verify` rejects a receipt with older votes.
+        _ if key.ends_with(".vote_ttl") => (Duration::ZERO, MAX_AGE),
+        _ => (Duration::ZERO, Duration::MAX),
+    }
+}
+
+/// Lengthens the timeouts that the `written` ones need to be longer, and then shortens those that are still too long.
+fn yield_to_written(timeouts: &mut Timeouts<'_>, written: &BTreeSet<&str>, relations: &[Relation]) {
+    let mut settled = written.clone();
+    for Relation { part, share, whole, .. } in relations.iter().rev() {
+        let needed = share.shortest_whole(*timeouts[part.as_str()]).min(limits(whole).1);
+        if settled.contains(part.as_str())
+            && !written.contains(whole.as_str())
+            && let Some(timeout) = timeouts.get_mut(whole.as_str()).filter(|timeout| ***timeout < needed)
+        {
+            **timeout = needed;
+            settled.insert(whole);
+        }
+    }
+
+    for Relation { part, share, whole, .. } in relations {
+        let allowed = share.longest_part(*timeouts[whole.as_str()]).max(limits(part).0);
+        if !settled.contains(part.as_str())
+            && let Some(timeout) = timeouts.get_mut(part.as_str())
+        {
+            **timeout = allowed.min(**timeout);
+        }
+    }
+}
+
+/// The first conflict among the timeouts: the keys involved, and the message.
+fn find_conflict<'a>(timeouts: &Timeouts<'_>, relations: &'a [Relation]) -> Option<([&'a str; 2], String)> {
+    let shown = |key: &str| format!("{key} = {}", humantime::format_duration(*timeouts[key]));
+    for (key, timeout) in timeouts {
+        let (shortest, longest) = limits(key);
+        let (bound, limit) = if **timeout < shortest { ("least", shortest) } else { ("most", longest) };
+        if !(shortest..=longest).contains(&**timeout) {
+            return Some((
+                [key; 2],
+                format!("{} must be at {bound} {}", shown(key), humantime::format_duration(limit)),
+            ));
+        }
+    }
+
+    let Relation { part, share, whole, why } = relations.iter().find(|Relation { part, share, whole, .. }| {
+        *timeouts[part.as_str()] > share.longest_part(*timeouts[whole.as_str()])
+    })?;
+    Some(([part, whole], format!("{} must {} {}: {why}", shown(part), share.wording(), shown(whole))))
 }
 
 /// Applies `[policy]` to the default timeouts and checks the result.
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
     let mut timing = Timing::default();
-    let mut places: BTreeMap<&'static str, SourceLocation> = BTreeMap::new();
-    macro_rules! apply {
+    timing.broken_ticks =
+        count_in_range("broken_ticks", inputs.get(|file| &file.policy.broken_ticks), timing.broken_ticks, 100)?;
+
+    let mut timeouts = Timeouts::new();
+    let mut places = BTreeMap::new();
+    macro_rules! read {
         ($($key:ident $(. $nested:ident)?),*) => { $(
-            if let Some(Located { value, location: place }) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
-                timing.$key$(.$nested)? = value.0;
-                places.insert(concat!(stringify!($key) $(, ".", stringify!($nested))?), place);
+            let key = concat!(stringify!($key) $(, ".", stringify!($nested))?);
+            if let Some(written) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
+                timing.$key$(.$nested)? = written.value.0;
+                places.insert(key, written.location);
             }
+            timeouts.insert(key, &mut timing.$key$(.$nested)?);
         )* };
     }
-
-    apply! {
+    read! {
         heartbeat, ping, act_timeout, cool_down, cool_down_max, ladder_reset, unconfirmed_max, approval, pair_freeze,
         page_interval, start_grace, resume_grace,
         crash.patience, crash.challenge, crash.vote_ttl, crash.settle,
@@ -125,12 +179,11 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
         broken.patience, broken.challenge, broken.vote_ttl, broken.settle,
         broken_k3s.patience, broken_k3s.challenge, broken_k3s.vote_ttl, broken_k3s.settle
     }
-    timing.broken_ticks =
-        count_in_range("broken_ticks", inputs.get(|file| &file.policy.broken_ticks), timing.broken_ticks, 100)?;
 
-    check(&timing).map_err(|error| {
-        let place = places.get(error.left.as_str()).or_else(|| places.get(error.right.as_str()));
-        inputs.error_at(place, error.to_string())
-    })?;
+    let relations = relations();
+    yield_to_written(&mut timeouts, &places.keys().copied().collect(), &relations);
+    if let Some((keys, message)) = find_conflict(&timeouts, &relations) {
+        return Err(inputs.error_at(keys.iter().find_map(|key| places.get(key)), message));
+    }
     Ok(timing)
 }

@@ -31,7 +31,14 @@ pub struct RecordReader<R> {
 
 impl<R: Read + Seek> RecordReader<R> {
     pub fn new(source: R) -> Self {
-        Self { source: BufReader::new(source), salt: None, offset: 0, head: None, finished: false, torn_bytes: 0 }
+        Self {
+            source: BufReader::with_capacity(64 * 1024, source),
+            salt: None,
+            offset: 0,
+            head: None,
+            finished: false,
+            torn_bytes: 0,
+        }
     }
 
     /// Starts again at the first record.

@@ -39,8 +39,19 @@ pub fn policy() -> Policy {
         subjects: BTreeMap::from(subjects),
         node_per_day: Some(30),
         drill: false,
-        timing: Timing::default(),
+        timing: quick_timing(),
     }
+}
+
+/// The default timing, with checks four times a second.
+pub fn quick_timing() -> Timing {
+    let interval = Duration::from_millis(250);
+    let mut timing = Timing { heartbeat: interval, ping: interval, ..Timing::default() };
+    timing.hang.patience = Duration::from_millis(600);
+    for class in [&mut timing.crash, &mut timing.hang, &mut timing.broken] {
+        class.vote_ttl = Duration::from_secs(2);
+    }
+    timing
 }
 
 pub fn said(name: &str, verdict: Verdict, class: Option<FaultClass>) -> Attestation {

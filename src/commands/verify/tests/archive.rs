@@ -77,6 +77,7 @@ impl Bench {
                     history.orders += 1;
                     history.json += &(serde_json::to_string(&entry).unwrap() + "\n");
                 }
+                HistoryEvent::Earlier { .. } => unreachable!("no time was selected"),
                 HistoryEvent::Missing { first, last } => history.missing.push((first, last)),
                 HistoryEvent::Unreadable { path, .. } => history.unreadable.push(path),
             }

@@ -157,7 +157,14 @@ impl Signer {
         let attestations =
             self.episodes.values().map(|e| words::attest(&e.subject, e.incarnation, says(&e.subject), now)).collect();
         let header = self.header(now);
-        Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: JournalHead::default() }
+        Heartbeat {
+            header,
+            attestations,
+            health: 0,
+            heads: Vec::new(),
+            receipt: JournalHead::default(),
+            interval_ms: u32::MAX,
+        }
     }
 
     pub fn vote(&mut self, now: Timestamp, episode: &EpisodeStatement, class: FaultClass, choice: VoteChoice) -> Vote {

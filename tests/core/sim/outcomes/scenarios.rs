@@ -1,9 +1,10 @@
 //! Scripted faults under the same judge, with tighter limits than hold for every history.
 
-use super::node::{Node, restarting};
+use super::node::{self, Node, restarting};
 use crate::cli::CliChange;
 use crate::schedule::{Fault, foreign, wrapper};
-use crate::systemd::Cause;
+use crate::systemd::{Cause, Fate};
+use crate::world::World;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::SubjectName;
@@ -117,4 +118,36 @@ fn a_crashing_wrapper_does_not_cost_the_operators_upgrade() {
     node.change_cli(CliChange::GoodRelease);
     node.suffer(&wrapper(0), EXITS_AT_ONCE, MINUTE);
     node.expect_recovery(&wrapper(0), 5 * MINUTE);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
+fn a_warden_with_an_eighth_of_the_time_restarts_58_crashed_services_and_sends_no_page() {
+    let services: Vec<_> = (0..58).map(|n| SubjectName::new(&format!("s{n}")).unwrap()).collect();
+    let mut plan = node::plan(0, Mode::Act);
+    plan.policy.node_per_day = None;
+    for name in &services {
+        let unit = plan.policy.subjects[&foreign()].clone();
+        plan.policy.subjects.insert(name.clone(), unit);
+    }
+    plan.policy.subjects.retain(|name, subject| subject.vendor.is_some() || services.contains(name));
+    plan.probed.clear();
+    plan.restart_sec.retain(|name, _| plan.policy.subjects.contains_key(name));
+    let mut world = World::new(0, plan);
+    world.run_for(Duration::from_secs(30));
+
+    for subject in &services {
+        world.fault(Fault::SlowStart { subject: subject.clone(), takes: Duration::from_secs(1) });
+        world.fault(Fault::Crash { subject: subject.clone(), fate: Fate::Well });
+    }
+    let end = world.elapsed() + Duration::from_secs(130);
+    while !services.iter().all(|subject| world.works(subject)) {
+        assert!(world.elapsed() < end, "not all services were restarted");
+        world.fault(Fault::FreezeWarden { lasts: Duration::from_millis(175) });
+        world.run_for(Duration::from_millis(200));
+
+        assert_eq!(world.checker.violation, None);
+        let paged: Vec<_> = services.iter().flat_map(|subject| world.pager.open(subject)).collect();
+        assert!(paged.is_empty(), "{paged:?}");
+    }
 }

@@ -178,6 +178,12 @@ impl World {
 
         match &input {
             WardenInput::StatementSubmitted(envelope) => self.checker.statement_arrives(envelope),
+            WardenInput::Submissions(inputs) => {
+                for input in inputs {
+                    let WardenInput::StatementSubmitted(envelope) = input else { continue };
+                    self.checker.statement_arrives(envelope);
+                }
+            }
             WardenInput::UnitChanged { subject, state } => self.checker.told(subject, *state, now),
             WardenInput::Resumed => self.checker.resumed(now),
             WardenInput::SystemStopping(stopping) => self.checker.stopping = *stopping,
@@ -215,13 +221,17 @@ impl World {
 
     /// Resumes a stalled warden. As in the real single-threaded daemon, it may handle queued inputs before it sends
     /// queued challenges. The exception is `CpuRead`: that input can make the warden declare a process hung, so the
-    /// challenges are sent first.
+    /// challenges are sent first. The agents' statements come last, as one input.
     pub(super) fn thaw_warden(&mut self, run: u32) {
         let Some(process) = self.warden.as_mut().filter(|process| process.run == run) else { return };
         process.frozen = false;
         let mut unsent = std::mem::take(&mut process.unsent);
         let mut send = |world: &mut Self| unsent.drain(..).for_each(|(pid, nonce)| world.challenge(run, pid, nonce));
-        for (via, input) in std::mem::take(&mut process.backlog) {
+        let is_statement = |(_, input): &(_, WardenInput)| matches!(input, WardenInput::StatementSubmitted(_));
+        let (statements, mut backlog): (Vec<_>, Vec<_>) = process.backlog.drain(..).partition(is_statement);
+        backlog.push((None, WardenInput::Submissions(statements.into_iter().map(|(_, input)| input).collect())));
+
+        for (via, input) in backlog {
             if matches!(input, WardenInput::CpuRead { .. }) {
                 send(self);
             }

@@ -56,7 +56,7 @@ struct Ends {
     answers: mpsc::Sender<WardenInput>,
     calls: mpsc::Sender<EngineCall>,
     returns: mpsc::UnboundedSender<WardenInput>,
-    _idle: [mpsc::Sender<WardenInput>; 2],
+    _idle: mpsc::Sender<WardenInput>,
 }
 
 /// Creates an idle engine from `recovered`, with no journal attached. Its size limit is so low that one appended record
@@ -67,17 +67,11 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
 
     let returns = mpsc::unbounded_channel();
     let (answers, answers_in) = mpsc::channel(8);
-    let (votes, votes_in) = mpsc::channel(1);
     let (statements, statements_in) = mpsc::channel(1);
     let (calls, calls_in) = mpsc::channel(8);
-    let inbox = Inbox {
-        answers: answers_in,
-        votes: votes_in,
-        statements: statements_in,
-        calls: calls_in,
-        state_changed: watch::channel(()).0,
-    };
-    let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
+    let inbox =
+        Inbox { answers: answers_in, statements: statements_in, calls: calls_in, state_changed: watch::channel(()).0 };
+    let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: statements };
 
     let metrics = WardenMetrics::new(&policy, &[], false);
     let parts = EngineParts {

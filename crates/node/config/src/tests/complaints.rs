@@ -173,16 +173,20 @@ fn each_invalid_configuration_has_a_specific_error() {
             "node.toml:14:8: unknown value `k8s`\n  14 | kind = \"k8s\"\n     |        ^^^^^ did you mean `k3s`?",
         ),
         (
-            with("[policy]\nheartbeat = \"1s\"\n"),
-            "node.toml:14:13: heartbeat = 1s must not exceed a quarter of crash.vote_ttl = 2s: votes must be renewed well before they expire\n  14 | heartbeat = \"1s\"\n     |             ^^^^",
+            with("[policy]\nheartbeat = \"4s\"\n"),
+            "node.toml:14:13: heartbeat = 4s must not exceed a quarter of crash.vote_ttl = 12s: votes must be renewed well before they expire\n  14 | heartbeat = \"4s\"\n     |             ^^^^",
         ),
         (
-            with("[policy.hang]\nchallenge = \"1s\"\n"),
+            with("[policy.hang]\nchallenge = \"1s\"\nvote_ttl = \"2s\"\n"),
             "node.toml:14:13: hang.challenge = 1s must be less than half of hang.vote_ttl = 2s: the answer must arrive before the votes expire\n  14 | challenge = \"1s\"\n     |             ^^^^",
         ),
         (
-            with("[policy.broken]\nvote_ttl = \"900ms\"\n"),
-            "node.toml:14:12: broken.challenge = 500ms must be less than half of broken.vote_ttl = 900ms: the answer must arrive before the votes expire\n  14 | vote_ttl = \"900ms\"\n     |            ^^^^^^^",
+            with("[policy.broken]\nvote_ttl = \"13s\"\n"),
+            "node.toml:14:12: broken.vote_ttl = 13s must be at most 12s\n  14 | vote_ttl = \"13s\"\n     |            ^^^^^",
+        ),
+        (
+            with("[policy.broken]\nvote_ttl = \"30ms\"\n"),
+            "node.toml:14:12: heartbeat = 10ms must not exceed a quarter of broken.vote_ttl = 30ms: votes must be renewed well before they expire\n  14 | vote_ttl = \"30ms\"\n     |            ^^^^^^",
         ),
         (
             with("[policy]\nbroken_ticks = 0\n"),

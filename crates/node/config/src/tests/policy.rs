@@ -1,7 +1,7 @@
 //! Tests the policy built from a configuration: subjects, ladders, budgets, timeouts and the digest.
 
 use super::{GOOD, complaint, paths, with};
-use crate::{parse, timing};
+use crate::parse;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Action, Consent, Policy, Timing};
 use zeta_bft_core::protocol::types::{SubjectName, VendorId};
@@ -78,7 +78,9 @@ fn the_digest_covers_subjects_ladders_and_budgets_but_no_per_daemon_setting() {
 fn drill_mode_lifts_only_the_selected_repair_limits() {
     let parsed = |more: &str| parse(&with(more), "node.toml", &paths()).unwrap().policy;
     let all = parsed("[policy.drill]\nenabled = true\n");
-    assert_eq!((all.drill, all.timing), (true, Timing::drill()));
+    assert!(all.drill);
+    assert_eq!([all.timing.crash.settle, all.timing.hang.settle], [Duration::from_secs(2); 2]);
+    assert_eq!([all.timing.cool_down, all.timing.cool_down_max], [Duration::ZERO; 2]);
     assert!(all.subjects.values().all(|subject| subject.budget.per_day == Policy::DRILL_BUDGET.per_day));
     let some = parsed("[policy.drill]\nenabled = true\nlift_budgets = false\n");
     assert_eq!((some.node_per_day, some.timing.cool_down), (None, Duration::ZERO));
@@ -86,7 +88,46 @@ fn drill_mode_lifts_only_the_selected_repair_limits() {
 }
 
 #[test]
-fn the_built_in_timeouts_are_consistent() {
-    timing::check(&Timing::default()).unwrap();
-    timing::check(&Timing::drill()).unwrap();
+fn unwritten_timeouts_yield_to_written_ones_as_far_as_needed() {
+    let ms = Duration::from_millis;
+    let cases: [(&str, &dyn Fn(&mut Timing)); 8] = [
+        ("", &|_| {}),
+        ("heartbeat = '250ms'", &|t| t.heartbeat = ms(250)),
+        ("hang.patience = '600ms'", &|t| [t.hang.patience, t.ping] = [600, 300].map(ms)),
+        ("ping = '2s'", &|t| [t.ping, t.hang.patience] = [2000, 4000].map(ms)),
+        ("crash.vote_ttl = '2s'", &|t| [t.crash.vote_ttl, t.heartbeat] = [2000, 500].map(ms)),
+        ("hang.settle = '500ms'", &|t| [t.hang.settle, t.heartbeat] = [500, 250].map(ms)),
+        ("hang.challenge = '3s'", &|t| [t.hang.challenge, t.hang.vote_ttl] = [3000, 6002].map(ms)),
+        ("heartbeat = '3s'", &|t| {
+            t.heartbeat = ms(3000);
+            for class in [&mut t.crash, &mut t.hang, &mut t.broken] {
+                [class.vote_ttl, class.settle] = [12_000, 6000].map(ms);
+            }
+        }),
+    ];
+    for (written, change) in cases {
+        let mut wanted = Timing::default();
+        change(&mut wanted);
+        let settings = parse(&with(&format!("[policy]\n{written}\n")), "node.toml", &paths()).unwrap();
+        assert_eq!(settings.policy.timing, wanted, "{written}");
+    }
+}
+
+#[test]
+fn every_selection_of_the_timings_of_0_9_0_is_valid() {
+    let lines = [
+        "heartbeat = '250ms'",
+        "ping = '250ms'",
+        "hang.patience = '600ms'",
+        "crash.vote_ttl = '1s'",
+        "hang.vote_ttl = '2s'",
+        "broken.vote_ttl = '2s'",
+        "crash.settle = '500ms'",
+        "act_timeout = '1s'\nbroken_k3s = { vote_ttl = '2s', challenge = '500ms' }",
+    ];
+    for selection in 0..1 << lines.len() {
+        let selected = lines.iter().enumerate().filter(|(index, _)| selection >> index & 1 == 1);
+        let policy = selected.fold("[policy]\n".to_owned(), |text, (_, line)| text + line + "\n");
+        assert!(parse(&with(&policy), "node.toml", &paths()).is_ok(), "{policy}");
+    }
 }

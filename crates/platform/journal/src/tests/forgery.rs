@@ -177,7 +177,7 @@ fn forged_headers_inside_a_heartbeat_cannot_make_a_torn_write_look_like_damage()
     let attestations = Vec::new();
     let heads = Vec::new();
     let receipt = JournalHead::default();
-    let heartbeat = Heartbeat { header: header(), attestations, health: 0, heads, receipt };
+    let heartbeat = Heartbeat { header: header(), attestations, health: 0, heads, receipt, interval_ms: 1000 };
     let lie = stuffed(&Proto.encode(&heartbeat), &beginning, Domain::Heartbeat);
     let proof = EquivocationProof { session: stuffed(b"", b"s", Domain::Session), first: lie.clone(), second: lie };
     let encoded = Proto.encode(&Record::Quarantine { persona: persona("otto"), proof });

@@ -67,6 +67,8 @@ pub struct AgentConfig<C: StatementCodec> {
 pub enum AgentInput {
     /// Connected to the warden, which issued a nonce for the session request.
     WardenConnected { nonce: Nonce },
+    /// The warden expects a heartbeat once in this many milliseconds.
+    WardenExpects { interval_ms: u32 },
     /// The connection to the warden is gone.
     WardenLost,
     /// The warden's answer to the session request.
@@ -262,6 +264,8 @@ pub struct Agent<C: StatementCodec> {
     last_receipt_head: JournalHead,
     last_receipt: Option<Envelope>,
     heartbeat_due: Timestamp,
+    /// How often the warden expects heartbeats, in milliseconds, if it has said so.
+    warden_interval_ms: Option<u32>,
     idle_schedule: IdleSchedule,
     /// When [`Self::step`] last ran.
     stepped_at: Timestamp,
@@ -311,6 +315,7 @@ impl<C: StatementCodec> Agent<C> {
             last_receipt_head: JournalHead::default(),
             last_receipt: None,
             heartbeat_due: Timestamp::ZERO,
+            warden_interval_ms: None,
             idle_schedule: IdleSchedule::default(),
             stepped_at: Timestamp::ZERO,
             step_due: None,
@@ -375,6 +380,7 @@ impl<C: StatementCodec> Agent<C> {
         let timing = self.config.policy.timing;
         match input {
             AgentInput::WardenConnected { nonce } => self.request_session(nonce, out),
+            AgentInput::WardenExpects { interval_ms } => self.warden_interval_ms = Some(interval_ms),
             AgentInput::WardenLost => self.warden_link = WardenLinkState::Down,
             AgentInput::SessionOpened(envelope) => self.accept_session(now, &envelope, out),
             AgentInput::FromWarden(envelope) => self.handle_warden_message(&envelope, out),
@@ -529,7 +535,7 @@ impl<C: StatementCodec> Agent<C> {
     /// Schedules the next heartbeat, and signs and sends this one unless an idle agent may skip it.
     fn send_heartbeat(&mut self, now: Timestamp, verdict_changed: bool, out: &mut Vec<AgentEffect>) {
         // Align the next heartbeat with those of the node's other agents, at most one interval from now.
-        self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
+        self.heartbeat_due = now.next_multiple_of(self.sending_interval());
         let Some(recipients) = self.choose_heartbeat_recipients(now, verdict_changed) else { return };
         let to_peers = recipients == Recipients::WardenAndPeers;
 
@@ -540,6 +546,7 @@ impl<C: StatementCodec> Agent<C> {
             health: self.health.score(),
             heads: if to_peers { self.take_heads_for_heartbeat() } else { Vec::new() },
             receipt: self.last_receipt_head,
+            interval_ms: self.config.policy.timing.heartbeat_ms(),
         };
 
         let envelope = self.seal_and_store(&heartbeat);
@@ -552,7 +559,7 @@ impl<C: StatementCodec> Agent<C> {
         out.push(AgentEffect::Broadcast(envelope));
 
         // Resend the session regularly. A peer that missed or dropped it would reject all our other statements.
-        let interval_ns = u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
+        let interval_ns = u64::try_from(self.sending_interval().as_nanos()).unwrap_or(u64::MAX).max(1);
         let intervals_since_boot = now.as_nanos() / interval_ns;
         if intervals_since_boot.is_multiple_of(SESSION_RESEND_INTERVALS)
             && !self.is_idle(now)

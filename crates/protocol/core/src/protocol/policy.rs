@@ -261,8 +261,8 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            heartbeat: MS(250),
-            ping: MS(250),
+            heartbeat: S(1),
+            ping: S(1),
             act_timeout: S(10),
             cool_down: S(1),
             cool_down_max: S(5 * 60),
@@ -275,15 +275,20 @@ impl Default for Timing {
             resume_grace: S(3),
             broken_ticks: 3,
             tick_limit: S(30 * 60),
-            crash: ClassTiming { patience: S(0), challenge: S(0), vote_ttl: S(2), settle: S(5) },
-            hang: ClassTiming { patience: MS(600), challenge: MS(200), vote_ttl: S(2), settle: S(5) },
-            broken: ClassTiming { patience: S(0), challenge: MS(500), vote_ttl: S(2), settle: S(5) },
+            crash: ClassTiming { patience: S(0), challenge: S(0), vote_ttl: S(4), settle: S(5) },
+            hang: ClassTiming { patience: MS(2500), challenge: MS(200), vote_ttl: S(4), settle: S(5) },
+            broken: ClassTiming { patience: S(0), challenge: MS(500), vote_ttl: S(4), settle: S(5) },
             broken_k3s: ClassTiming { patience: S(0), challenge: S(3), vote_ttl: S(12), settle: S(180) },
         }
     }
 }
 
 impl Timing {
+    /// The heartbeat interval as the wire carries it.
+    pub fn heartbeat_ms(&self) -> u32 {
+        u32::try_from(self.heartbeat.as_millis()).unwrap_or(u32::MAX)
+    }
+
     /// The deadlines for handling a fault of this `class` on this `kind` of subject. `None` for fault classes that are
     /// never voted on.
     pub const fn class(&self, class: FaultClass, kind: &SubjectKind) -> Option<&ClassTiming> {
@@ -301,14 +306,6 @@ impl Timing {
     pub fn settle(&self, class: FaultClass, kind: &SubjectKind) -> Duration {
         let class = if *kind == SubjectKind::K3s { FaultClass::Broken } else { class };
         self.class(class, kind).map_or(Duration::ZERO, |timing| timing.settle)
-    }
-
-    /// Timing for `up --drill`: no cool-down, and one second to recover after the repair of a crash or hang.
-    pub fn drill() -> Self {
-        let mut timing = Self { cool_down: S(0), cool_down_max: S(0), ..Self::default() };
-        timing.crash.settle = S(1);
-        timing.hang.settle = S(1);
-        timing
     }
 }
 
@@ -406,24 +403,4 @@ pub fn steps_with_own_units(policy: &Policy) -> impl Iterator<Item = (&SubjectNa
         let steps = configured.ladder.iter().enumerate();
         steps.filter(|(_, step)| runs_in_own_unit(&step.action)).map(move |(index, step)| (subject, index, step))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_timeouts_satisfy_the_protocols_constraints() {
-        for t in [Timing::default(), Timing::drill()] {
-            for class in [t.crash, t.hang, t.broken, t.broken_k3s] {
-                assert!(class.challenge < class.vote_ttl / 2, "an answer must come while the votes still hold");
-                assert!(class.challenge <= t.act_timeout && class.vote_ttl <= t.act_timeout * 2);
-            }
-            assert!(t.hang.patience >= t.ping * 2, "at least two pings must have been missed");
-            assert!(t.heartbeat * 4 <= t.crash.vote_ttl, "votes are renewed well before they expire");
-            assert!(t.cool_down <= t.cool_down_max);
-            assert!(t.unconfirmed_max > t.act_timeout);
-            assert!(t.broken_k3s.settle > t.broken_k3s.vote_ttl);
-        }
-    }
 }

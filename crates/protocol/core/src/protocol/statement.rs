@@ -117,6 +117,8 @@ pub struct Heartbeat {
     pub heads: Vec<Head>,
     /// The latest warden receipt that the agent has seen.
     pub receipt: JournalHead,
+    /// How often the agent expects its peers' heartbeats, in milliseconds.
+    pub interval_ms: u32,
 }
 
 impl Heartbeat {

@@ -183,6 +183,7 @@ impl From<&Heartbeat> for v1::Heartbeat {
             health: heartbeat.health,
             heads: heartbeat.heads.iter().map(Into::into).collect(),
             receipt: Some((&heartbeat.receipt).into()),
+            interval_ms: heartbeat.interval_ms,
         }
     }
 }
@@ -203,6 +204,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             health: message.health,
             heads: parse_list(message.heads, "heads", Heartbeat::MAX_HEADS)?,
             receipt: required(message.receipt, "receipt")?.try_into()?,
+            interval_ms: message.interval_ms,
         })
     }
 }

@@ -98,7 +98,14 @@ impl Node {
 
     pub fn send_heartbeat(&mut self, index: usize, attestations: Vec<Attestation>) {
         let header = self.next_header(index);
-        let heartbeat = Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: Default::default() };
+        let heartbeat = Heartbeat {
+            header,
+            attestations,
+            health: 0,
+            heads: Vec::new(),
+            receipt: Default::default(),
+            interval_ms: 1000,
+        };
         self.step(WardenInput::StatementSubmitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
     }
 

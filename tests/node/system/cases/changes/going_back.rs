@@ -11,13 +11,14 @@ systemctl disable --now zeta-nova.service zeta-bft-agent@nova.service
 userdel zeta-nova
 userdel zeta-bft-nova
 mv /etc/sysusers.d /root/
-cp /etc/zeta-bft/node.toml /root/newer.toml
-cp /root/node.toml /etc/zeta-bft/node.toml
+mkdir /root/newer
+cp -r /etc/zeta-bft/node.toml /etc/zeta-bft/conf.d /root/newer
+cp -r /root/node.toml /root/conf.d /etc/zeta-bft
 touch /etc/NIXOS";
 
 const GO_FORWARD: &str = "set -e
 systemd-sysusers /root/sysusers.d/*
-cp /root/newer.toml /etc/zeta-bft/node.toml
+cp -r /root/newer/* /etc/zeta-bft
 systemctl start zeta-bft-agent@nova.service";
 
 /// Leaves no configuration that agrees with the roster on otto's vendor.
@@ -31,7 +32,7 @@ pub fn an_earlier_configuration_boots_with_the_newest_roster(stage: &'static Sta
     let node = Node::healthy_with(stage, &Config::acting())?;
     let status = || node.sh("zeta-bft status --json").out;
 
-    node.ask(&["cp", "/etc/zeta-bft/node.toml", "/root"]);
+    node.ask(&["cp", "-r", "/etc/zeta-bft/node.toml", "/etc/zeta-bft/conf.d", "/root"]);
     change(&node, "member add nova --vendor mistral --quorum 3 -- /bin/date");
     node.sh(GO_BACK).expect_ok();
     node.off()?;

@@ -45,6 +45,7 @@ impl<C: StatementCodec> Agent<C> {
             last_receipt_head: receipt,
             last_receipt: _,
             heartbeat_due,
+            warden_interval_ms,
             idle_schedule: pace,
             stepped_at,
             step_due,
@@ -52,7 +53,7 @@ impl<C: StatementCodec> Agent<C> {
 
         let session_id = session.as_ref().map(|session| (session.incarnation, session.session_key));
         (link, session_id, seq, observations, votes, observing, health, abstains, receipt.seq).hash(into);
-        (heartbeat_due, pace, stepped_at, step_due).hash(into);
+        (heartbeat_due, warden_interval_ms, pace, stepped_at, step_due).hash(into);
 
         for PublishedEpisode { statement, mismatch } in episodes.values() {
             (&**statement, mismatch).hash(into);

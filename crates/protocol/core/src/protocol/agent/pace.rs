@@ -1,13 +1,15 @@
-//! Reduces the heartbeat rate while the node is idle or too slow.
+//! Decides how often an agent sends heartbeats: less often while the node is idle or too slow.
 //!
 //! A *pulse* is an unsigned timestamp that a process updates every interval and that others read without waking it.
 //!
+//! * The *interval* is the agent's `heartbeat`, or a shorter one that the warden or a peer expects. So no agent seems hung
+//!   while the daemons restart with other timings.
 //! * An agent is *idle* if every connected peer reads its pulse and the last [`BUSY_INTERVALS`] intervals were quiet.
 //!   Quiet means that no verdict, session or episode changed, and no peer reported a new fault. A fault that merely
 //!   continues counts as quiet.
 //! * A *slow* agent, whose timers are late repeatedly, counts as idle even without a quiet period, because more
 //!   messages would slow it further.
-//! * An idle agent sends its heartbeat to the warden every second interval, and to its peers once per *idle round* (2 s
+//! * An idle agent sends its heartbeat to the warden every second interval, and to its peers once per *idle round* (8 s
 //!   or more by default; unrelated to voting rounds). A busy agent sends to both every interval. A changed verdict is
 //!   sent at once, but a slow agent does so only for a change to or from DOWN.
 //! * An idle round gets longer with more peers, so that an idle agent's CPU use does not grow with the roster.
@@ -24,6 +26,8 @@ use super::peers::Peer;
 use super::{Agent, AgentEffect, AgentInput};
 use std::time::Duration;
 
+/// Another daemon cannot make this agent send heartbeats more often than this.
+const SHORTEST_EXPECTED_INTERVAL: Duration = Duration::from_millis(250);
 /// How many heartbeat intervals the agent keeps sending at the full rate after a change, such as a new verdict.
 const BUSY_INTERVALS: u32 = 8;
 /// An idle agent sends the warden one heartbeat per this many intervals. It must be less than four, because the warden
@@ -119,17 +123,28 @@ impl<C: StatementCodec> Agent<C> {
         self.health.is_slow()
     }
 
-    /// How often an idle agent sends heartbeats to its peers. By default this is 1 s times the number of peers, and at
-    /// least 2 s.
+    /// How often this agent expects the heartbeats of idle peers. By default this is 4 s times the number of peers, and
+    /// at least 8 s.
     pub fn idle_round(&self) -> Duration {
-        let peers = u32::try_from(self.peers.len().max(2)).unwrap_or(u32::MAX);
-        self.config.policy.timing.heartbeat * ROUND_INTERVALS_PER_PEER * peers
+        self.config.policy.timing.heartbeat * self.intervals_per_round()
+    }
+
+    fn intervals_per_round(&self) -> u32 {
+        ROUND_INTERVALS_PER_PEER * u32::try_from(self.peers.len().max(2)).expect("a roster is small")
+    }
+
+    /// The time between two heartbeats of this agent while it is busy.
+    pub(super) fn sending_interval(&self) -> Duration {
+        let of_peers = self.peers.values().filter_map(|peer| Some(peer.heartbeat.as_ref()?.interval_ms));
+        let expected = of_peers.chain(self.warden_interval_ms).map(|ms| Duration::from_millis(ms.into()));
+        let own = self.config.policy.timing.heartbeat;
+        expected.map(|interval| interval.max(SHORTEST_EXPECTED_INTERVAL)).fold(own, Duration::min)
     }
 
     /// Keeps the full heartbeat rate for the next [`BUSY_INTERVALS`] intervals.
     pub(super) fn postpone_idling(&mut self, now: Timestamp) {
         if self.idle_schedule.pulse_is_read {
-            self.idle_schedule.busy_until = now + self.config.policy.timing.heartbeat * BUSY_INTERVALS;
+            self.idle_schedule.busy_until = now + self.sending_interval() * BUSY_INTERVALS;
         }
     }
 
@@ -140,10 +155,11 @@ impl<C: StatementCodec> Agent<C> {
             return Some(Recipients::WardenAndPeers);
         }
 
+        let interval = self.sending_interval();
         // Statement digests reach the peers only in heartbeats, so none is skipped while older digests are waiting.
         let has_heads_to_list = self.peers.values().any(Peer::has_older_heads_to_list);
         let recipients = if !self.is_idle(now) || has_heads_to_list || now >= self.idle_schedule.peer_heartbeat_due {
-            self.idle_schedule.peer_heartbeat_due = now.next_multiple_of(self.idle_round());
+            self.idle_schedule.peer_heartbeat_due = now.next_multiple_of(interval * self.intervals_per_round());
             Recipients::WardenAndPeers
         } else if verdict_changed || now >= self.idle_schedule.warden_heartbeat_due {
             Recipients::Warden
@@ -153,7 +169,7 @@ impl<C: StatementCodec> Agent<C> {
 
         let is_overloaded = self.is_slow() && self.health.is_unwell();
         let intervals = if is_overloaded { OVERLOADED_WARDEN_INTERVALS } else { WARDEN_INTERVALS };
-        self.idle_schedule.warden_heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat * intervals);
+        self.idle_schedule.warden_heartbeat_due = now.next_multiple_of(interval * intervals);
         Some(recipients)
     }
 }
@@ -177,6 +193,7 @@ pub(super) fn is_routine_input(input: &AgentInput) -> bool {
         | AgentInput::TimerLate(_)
         | AgentInput::Timer => true,
         AgentInput::WardenConnected { .. }
+        | AgentInput::WardenExpects { .. }
         | AgentInput::WardenLost
         | AgentInput::SessionOpened(_)
         | AgentInput::FromWarden(_)

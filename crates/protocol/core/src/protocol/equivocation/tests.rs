@@ -65,7 +65,14 @@ fn said_on(node: &str, seq: u64, health: u32) -> Envelope {
         seq,
         observed_at: Timestamp::ZERO,
     };
-    let heartbeat = Heartbeat { header, attestations: vec![], health, heads: vec![], receipt: JournalHead::default() };
+    let heartbeat = Heartbeat {
+        header,
+        attestations: vec![],
+        health,
+        heads: vec![],
+        receipt: JournalHead::default(),
+        interval_ms: 1000,
+    };
     Envelope::seal(&heartbeat, &session_key("otto"), &Proto)
 }
 

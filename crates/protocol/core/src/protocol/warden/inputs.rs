@@ -113,6 +113,7 @@ impl<C: StatementCodec> Warden<C> {
             WardenInput::SessionWanted { peer, request, reply } => {
                 self.kernel.open_session(trusted, &peer, &request, reply);
             }
+            WardenInput::Submissions(inputs) => inputs.into_iter().for_each(|input| self.handle_input(now, input)),
             WardenInput::StatementSubmitted(envelope) => self.kernel.handle_statement(trusted, &envelope),
             WardenInput::ProofSubmitted(proof) => self.kernel.handle_equivocation_proof(trusted, proof),
             WardenInput::SavedReceiptSubmitted(envelope) => self.kernel.check_for_rollback(trusted, &envelope),

@@ -33,7 +33,7 @@ use crate::protocol::evidence::{
 };
 use crate::protocol::kernel::ledger::RepairLedger;
 use crate::protocol::policy::{
-    Action, BudgetPolicy, Consent, Mode, RepairRules, RungPolicy, SubjectKind, SubjectPolicy, Timing,
+    Action, BudgetPolicy, Consent, Mode, RepairRules, RungPolicy, SubjectKind, SubjectPolicy,
 };
 use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, Record, RetriesToday, chain_hash};
 use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};

@@ -8,7 +8,7 @@ use crate::protocol::evidence::{EvidenceStrength, FaultClass, Reason, UnitReadin
 use crate::protocol::health::{Health, HealthAssessment};
 use crate::protocol::kernel::AgentRecord;
 use crate::protocol::kernel::ledger::BudgetSpent;
-use crate::protocol::statement::StateName;
+use crate::protocol::statement::{Session, StateName};
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
 use crate::protocol::why::StateReason;
@@ -226,11 +226,17 @@ impl<C: StatementCodec> Warden<C> {
         self.is_agent_live(agent, now) && agent.policy_matches != Some(false)
     }
 
-    /// Whether an agent has a session and a recent heartbeat, and is not quarantined.
+    /// Whether an agent has a session of a process that may still run and a recent heartbeat, and is not quarantined.
     pub(super) fn is_agent_live(&self, agent: &AgentRecord, now: Timestamp) -> bool {
         let heartbeat_age = agent.heartbeat_at.and_then(|at| at.age_at(now));
         let is_fresh = heartbeat_age.is_some_and(|age| age <= self.kernel.verdict_ttl());
-        is_fresh && agent.session().is_some() && !agent.is_quarantined
+        is_fresh && agent.session().is_some_and(|session| !self.has_agent_exited(session)) && !agent.is_quarantined
+    }
+
+    /// Whether systemd reports that the process which opened `session` has ended.
+    fn has_agent_exited(&self, session: &Session) -> bool {
+        let unit = self.kernel.subjects().get(&session.unit).and_then(|subject| subject.unit);
+        unit.is_some_and(|unit| unit.main_pid.is_none() || unit.incarnation.invocation != session.invocation)
     }
 
     /// The most common fault class among the fresh verdicts. Used only for display.

@@ -28,7 +28,7 @@ pub(super) fn policy() -> Arc<Policy> {
         subjects,
         node_per_day: Some(30),
         drill: false,
-        timing: Timing::default(),
+        timing: crate::fixture::quick_timing(),
     })
 }
 
@@ -157,6 +157,7 @@ pub(super) fn heartbeat_by(
         health,
         heads,
         receipt: JournalHead::default(),
+        interval_ms: 0,
     };
     Envelope::seal(&heartbeat, run, &Proto)
 }
@@ -181,7 +182,7 @@ impl Alone {
         Self::with_receipt(policy, None)
     }
 
-    fn with_receipt(policy: Arc<Policy>, last_receipt: Option<Envelope>) -> Self {
+    pub(super) fn with_receipt(policy: Arc<Policy>, last_receipt: Option<Envelope>) -> Self {
         let config = AgentConfig {
             persona: persona("lior"),
             persona_key: key("lior"),

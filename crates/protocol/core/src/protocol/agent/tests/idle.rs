@@ -210,3 +210,30 @@ fn an_agent_requests_a_statement_if_a_peers_liveness_file_lists_a_different_dige
     let fetch = AgentEffect::Fetch { from, author, session_key, seq: 100 };
     assert_eq!(alone.machine.compare_heads(&persona("vera"), &heads), [fetch]);
 }
+
+#[test]
+fn an_agent_sends_as_often_as_the_warden_or_a_peer_expects_but_at_most_four_times_a_second() {
+    // A daemon of 0.9.0 states no interval.
+    for (case, of_warden, of_peer, wanted) in [
+        ("equal timings", 1000, 1000, 20),
+        ("slower daemons", 3000, 3000, 20),
+        ("a quicker warden", 500, 1000, 40),
+        ("a warden of 0.9.0", 0, 1000, 80),
+        ("a peer of 0.9.0", 1000, 0, 80),
+        ("a peer that wants a flood", 1000, 1, 80),
+    ] {
+        let mut alone =
+            Alone::with_receipt(Arc::new(Policy { timing: Timing::default(), ..(*policy()).clone() }), None);
+        alone.step(AgentInput::WardenExpects { interval_ms: of_warden });
+        alone.connect(10);
+        alone.peer("otto", mint("otto", &session_key("otto"), 20));
+        let key = VerifyingKey::new(session_key("otto").public()).unwrap();
+        let sent = heartbeat_of("otto", 1, 0, Vec::new()).open::<Heartbeat>(&key, &Proto).unwrap().into_inner();
+        alone.peer("otto", Envelope::seal(&Heartbeat { interval_ms: of_peer, ..sent }, &session_key("otto"), &Proto));
+        alone.run(2_000);
+
+        alone.out.clear();
+        alone.run(20_000);
+        assert_eq!(heartbeats(&mut alone), (wanted, wanted), "{case}");
+    }
+}

@@ -135,7 +135,7 @@ fn a_unit_that_came_back_by_itself_is_left_alone() {
 /// Cool-downs are disabled here, so that the test can try more repairs than the budget holds.
 #[test]
 fn an_unreachable_executor_pages_and_spends_no_budget() {
-    let mut bench = Bench::with(|policy| policy.timing = Timing::drill());
+    let mut bench = Bench::with(|policy| [policy.timing.cool_down, policy.timing.cool_down_max] = [Duration::ZERO; 2]);
     bench.on_act = |_, _| {};
     bench.acts_return = false;
     let tokens = |bench: &Bench| bench.warden.subject(&subject("otto")).ledger.tokens;

@@ -89,7 +89,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
         subjects,
         node_per_day: Some(30),
         drill: false,
-        timing: Timing::default(),
+        timing: crate::fixture::quick_timing(),
     };
     change(&mut policy);
     policy
@@ -546,7 +546,8 @@ impl Bench {
 
     pub(super) fn beat(&mut self, name: &str, attestations: Vec<Attestation>, heads: Vec<Head>) {
         let header = self.header(name);
-        let heartbeat = Heartbeat { header, attestations, health: 0, heads, receipt: JournalHead::default() };
+        let heartbeat =
+            Heartbeat { header, attestations, health: 0, heads, receipt: JournalHead::default(), interval_ms: 1000 };
         self.step(WardenInput::StatementSubmitted(self.seal(name, &heartbeat)));
     }
 

@@ -470,7 +470,14 @@ fn an_out_of_order_heartbeat_does_not_refresh_liveness() {
     let mut bench = Bench::new();
     let words = vec![bench.attestation("otto", None)];
     let header = bench.header("lior");
-    let late = Heartbeat { header, attestations: words, health: 7, heads: Vec::new(), receipt: JournalHead::default() };
+    let late = Heartbeat {
+        header,
+        attestations: words,
+        health: 7,
+        heads: Vec::new(),
+        receipt: JournalHead::default(),
+        interval_ms: 1000,
+    };
     let late = bench.seal("lior", &late);
     bench.heartbeat("lior", &[]);
     let last = bench.warden.kernel.agents()[&persona("lior")].heartbeat_at;
