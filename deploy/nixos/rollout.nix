@@ -20,19 +20,24 @@ let
     let part = name: section: if posts.on || personas.${name}.user == persona.user then section else personas.${name}.user;
     in removeAttrs settings [ "mode" "f" "q" "page" "page_severities" "ignored_units" "page_digest" "diagnosis" "tcp" "fleet" ] // { personas = mapAttrs part settings.personas; };
 
+  # Only wrappers and guard posts read these keys of a persona. `zeta-bft apply` uses the same list.
+  tickKeys = builtins.fromJSON (builtins.readFile ../tick-keys.json);
+  committeeSettings = settings // { personas = mapAttrs (_: section: removeAttrs section tickKeys) settings.personas; };
+
   running = filterAttrs (_: p: !p.stopped) personas;
   postUnit = number: "${node.postService number}.service";
   # A switch restarts the fleet process itself, when its drop-in changes.
-  others = [ "zeta-bft-hand.service" ] ++ map postUnit posts.numbers ++ lib.optional (settings ? fleet) "zeta-bft-fleet.service";
+  others = [ "zeta-bft-hand.service" ] ++ lib.optional (settings ? fleet) "zeta-bft-fleet.service";
 
   generations = {
     # systemd restarts the other three with the warden.
     "zeta-bft-warden.service" =
-      hash [ "zeta-bft-warden.service" "zeta-bft-warden.socket" "zeta-bft-lookout.service" "zeta-bft-checks.service" ] settings;
-    "zeta-bft-agent@.service" = hash ([ "zeta-bft-agent@.service" ] ++ node.agentUnits) settings;
+      hash [ "zeta-bft-warden.service" "zeta-bft-warden.socket" "zeta-bft-lookout.service" "zeta-bft-checks.service" ] committeeSettings;
+    "zeta-bft-agent@.service" = hash ([ "zeta-bft-agent@.service" ] ++ node.agentUnits) committeeSettings;
   }
   // mapAttrs' (_: p: nameValuePair p.unit (hash [ p.unit ] (wrapperSettings p))) running
-  // lib.genAttrs others (unit: hash [ unit ] settings);
+  // lib.genAttrs others (unit: hash [ unit ] committeeSettings)
+  // lib.genAttrs (map postUnit posts.numbers) (unit: hash [ unit ] settings);
 
   argument = kind: unit: "${kind},${unit},${generations.${unit}}";
   arguments = [ (argument "hand" "zeta-bft-hand.service") (argument "warden" "zeta-bft-warden.service") ]

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Find out what is wrong", &["status", "explain", "quorum", "posts", "fleet", "doctor", "diagnose"]),
     ("Control repairs and pages", &["hold", "release", "ack", "approve", "runbooks", "readmit", "mode"]),
+    ("Follow and steer the personas' work", &["ticks", "pause", "resume", "tick"]),
     ("Audit", &["history", "verify"]),
     ("Try it and set it up", &["up", "init", "adopt", "guard", "check-config", "apply", "test-page", "targets"]),
     ("Members and keys", &["member", "rotate-key", "keygen", "roster", "certify"]),
@@ -49,6 +50,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("hold --all --reason maintenance", "until released"),
         ],
     ),
+    ("ticks", &[("ticks --since 12h", "what every persona did last night"), ("ticks otto last", "one tick in full")]),
+    ("pause", &[("pause otto --for 2h", "its running tick finishes"), ("pause --all --now", "end running ticks too")]),
     ("release", &[("release lior --reason fixed", "one subject"), ("release --all", "end `hold --all`")]),
     (
         "ack",

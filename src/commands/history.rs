@@ -275,7 +275,7 @@ fn warn(text: &str) {
 }
 
 /// Parses `--since`: an RFC 3339 time, a date (its midnight in UTC), or an age that is counted back from `now_ms`.
-fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
+pub(super) fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time);
     }

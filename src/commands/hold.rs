@@ -6,11 +6,12 @@ use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::operator_request;
 use zeta_bft_net::v1::HoldRequest;
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
 use zeta_bft_settings::duration::{self, DurationError};
 
-/// Pause repairs of a subject, for example during maintenance.
+/// Suspend repairs of a subject, for example during maintenance.
 ///
 /// The subject keeps running and its health is shown, but it does not page. End the hold with `zeta-bft release`.
 ///
@@ -69,10 +70,14 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let code = match hold::persona_without_wrapper(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::hold_persona(paths, persona, for_seconds, &request.reason)?,
         None => {
-            let code = send_order_and_print(paths, async |channel| operator_client(channel).hold(request).await)?;
+            let code = send_order_and_print(paths, async |channel| {
+                operator_client(channel).hold(operator_request(request)).await
+            })?;
             print_hold_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.notice_text());
+            } else if let Some(name) = subject.as_deref().filter(|name| is_persona(paths, name)) {
+                say!("Its ticks go on. To stop them, run `zeta-bft pause {name}`.");
             }
             code
         }
@@ -85,6 +90,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ticks.wait_until_stopped(paths, length);
     }
     Ok(code)
+}
+
+fn is_persona(paths: &Paths, name: &str) -> bool {
+    zeta_bft_config::load(paths).is_ok_and(|settings| settings.personas.keys().any(|persona| persona.as_str() == name))
 }
 
 /// Prints when the hold ends. It asks the warden, because an earlier, longer hold may have stayed in place of the new

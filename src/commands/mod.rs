@@ -28,6 +28,7 @@ mod man;
 mod names;
 mod overview;
 mod pager;
+mod pause;
 mod post;
 mod posts;
 mod quorum;
@@ -40,6 +41,8 @@ mod save_config;
 mod status;
 mod targets;
 mod test_page;
+mod tick;
+mod ticks;
 mod up;
 pub mod verify;
 mod warden;
@@ -94,6 +97,10 @@ enum Command {
     Posts(posts::Args),
     Explain(explain::Args),
     History(history::Args),
+    Ticks(ticks::Args),
+    Pause(pause::Args),
+    Resume(pause::ResumeArgs),
+    Tick(tick::Args),
     Verify(verify::Args),
     Hold(hold::Args),
     Release(release::Args),
@@ -204,6 +211,10 @@ impl Cli {
             Command::Quorum(args) => quorum::run(&paths, args),
             Command::Explain(args) => explain::run(&paths, args),
             Command::History(args) => history::run(&paths, args),
+            Command::Ticks(args) => ticks::run(&paths, args),
+            Command::Pause(args) => pause::run(&paths, args),
+            Command::Resume(args) => pause::resume(&paths, &args),
+            Command::Tick(args) => tick::run(&paths, &args),
             Command::Verify(args) => verify::run(&paths, args),
             Command::Hold(args) => hold::run(&paths, args),
             Command::Release(args) => release::run(&paths, args),

@@ -231,6 +231,17 @@ pub(super) fn resolve_persona_or_former(paths: &Paths, typed: &PersonaId) -> Res
     PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
 }
 
+/// The personas that run ticks: the one that the user has `typed`, or else all.
+pub(super) fn select_ticking_personas(settings: &Settings, typed: Option<&str>) -> Result<Vec<PersonaId>, Failure> {
+    let names =
+        NameResolver::for_personas(settings).with_post_personas(settings.posts.as_ref().map(|posts| &posts.plan));
+    let selected = match typed {
+        Some(typed) => vec![names.resolve(typed, 1)?],
+        None => names.spellings.keys().cloned().collect(),
+    };
+    selected.iter().map(|name| Ok(PersonaId::new(name)?)).collect()
+}
+
 /// Loads the names of the configured personas. There are none if the configuration cannot be read.
 fn load_persona_names(paths: &Paths) -> NameResolver {
     match config::load(paths) {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_net::v1::TimelineEntry;
+use zeta_bft_status::person::user_name;
 use zeta_bft_untrusted::mask::mask;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,7 +52,7 @@ impl OrderEntry {
 
     /// If this command is an approval, returns the approved episode and an entry for the timeline of `explain`.
     pub(crate) fn into_approval(self) -> Option<(String, TimelineEntry)> {
-        let text = format!("approved by uid {}: {}", self.uid, mask(&self.reason));
+        let text = format!("approved by {}: {}", user_name(self.uid), mask(&self.reason));
         Some((self.episode?, TimelineEntry { at: self.at, text }))
     }
 
@@ -66,6 +67,6 @@ impl OrderEntry {
             OrderKind::Readmit => format!("readmission of {subject}"),
         };
         let separator = if reason.is_empty() { "" } else { ": " };
-        replace_controls(&format!("{seq}  {at}  {command} (uid {uid}){separator}{}", mask(reason)))
+        replace_controls(&format!("{seq}  {at}  {command} ({}){separator}{}", user_name(*uid), mask(reason)))
     }
 }

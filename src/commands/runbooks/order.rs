@@ -13,6 +13,7 @@ use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::trusted_command::arguments_to_check;
+use zeta_bft_net::grpc::client::operator_request;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_runbooks::command;
@@ -69,7 +70,9 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, action: Or
 
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
 async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
-    let sent = call_warden_as_operator(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
+    let sent = call_warden_as_operator(paths, async |channel| {
+        RunbookServiceClient::new(channel).order(operator_request(request)).await
+    });
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 

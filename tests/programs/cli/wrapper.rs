@@ -131,7 +131,7 @@ impl Wrapper {
 
     async fn ticks(&self) -> TickState {
         let mut client = WrapperServiceClient::new(self.connect().await.channel);
-        client.ticks(v1::TicksRequest {}).await.unwrap().into_inner().try_into().unwrap()
+        client.ticks(v1::TicksRequest::default()).await.unwrap().into_inner().try_into().unwrap()
     }
 
     /// Waits for a tick state that satisfies `wanted`.
@@ -273,7 +273,7 @@ async fn a_failed_tick_reports_its_error_line() {
         wrapper.ended(1).await;
 
         let mut client = current::wrapper_service_client::WrapperServiceClient::new(wrapper.connect().await.channel);
-        let ticks = client.ticks(current::TicksRequest {}).await.unwrap().into_inner();
+        let ticks = client.ticks(current::TicksRequest::default()).await.unwrap().into_inner();
         assert!(ticks.error_line().starts_with(line), "{ticks:?}");
         assert!(ticks.failing_since_ms.is_some(), "{ticks:?}");
 

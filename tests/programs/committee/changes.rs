@@ -304,3 +304,16 @@ fn even_force_does_not_replace_the_wardens_key_while_its_journal_is_damaged() {
     let error = refused(&node, &["rotate-key", "warden", "--force"]);
     assert!(error.contains("while its journal has a problem"), "{error}");
 }
+
+#[test]
+fn a_change_of_one_personas_pace_restarts_only_its_wrapper() {
+    let node = start(|_| Config::default().persona("otto", tick("date", "59m")));
+    let others = || (["lior", "otto/agent", "vera/agent"].map(|name| node.pid(name)), node.warden());
+    let before = others();
+    let otto = node.pid("otto");
+
+    edit(&node, "59m", "58m");
+    node.ask(&["apply"]);
+    assert_ne!(node.pid("otto"), otto);
+    assert_eq!(others(), before);
+}

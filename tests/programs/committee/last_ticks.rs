@@ -1,4 +1,4 @@
-//! Tests the last ticks that `explain PERSONA` shows, with a fake CLI.
+//! Tests what `ticks` and `explain PERSONA` show of a persona's ticks, with a fake CLI.
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -50,4 +50,73 @@ fn with_guard_posts_a_guests_ticks_are_shown_as_its_own() {
             assert_eq!(tick["guest_of"].as_str(), host);
         }
     }
+}
+
+#[test]
+fn a_tick_is_listed_with_totals_and_limits_and_shown_whole() {
+    let long = "x".repeat(400);
+    let cli = format!(
+        r#"
+printf '%s\n' '{{"type":"assistant","message":{{"content":[{{"type":"tool_use","id":"1","name":"Bash","input":{{"command":"make {long} END"}}}}]}}}}'
+printf '%s\n' '{{"type":"user","message":{{"content":[{{"type":"tool_result","tool_use_id":"1","content":"\u001b[2Jone\nK3S_TOKEN=s3cret"}}]}}}}'
+printf '%s\n' '{{"type":"result","subtype":"success","result":"Built.\nAll is well.","total_cost_usd":0.25,"usage":{{"input_tokens":7}}}}'
+"#
+    );
+    for tables in ["", "[posts]\n"] {
+        let otto = tick(&cli, "200ms") + "\nlimits.ticks_per_day = 2\n";
+        testkit::day::avoid_midnight();
+        let node = TestDir::new().up_unchecked(&Config::default().persona("otto", otto).with(tables), &[]);
+        let totals = "otto: 2 ok, 0 failed, 0 stopped, 2 tool calls, 14 tokens, $0.5000. Today (UTC): 2 of 2 ticks";
+        node.wait_until(PATIENCE, totals, || String::from_utf8_lossy(&node.run(&["ticks"]).stdout).contains(totals));
+
+        let listed: Value = serde_json::from_str(&node.ask(&["ticks", "otto", "--json"])).unwrap();
+        let whole = node.ask(&["ticks", "otto", listed["ticks"][0]["id"].as_str().unwrap()]);
+        let call = format!("1. Bash: ok\n  > make {long} END\n    one\n    K3S_TOKEN=[masked]\n");
+        assert!(whole.contains(&call) && whole.ends_with("Answer:\n  Built.\n  All is well.\n"), "{whole}");
+        assert_eq!(node.run(&["ticks", "otto", "abc"]).status.code(), Some(1));
+
+        let refusal = String::from_utf8(node.run(&["tick", "otto"]).stderr).unwrap();
+        assert!(refusal.contains("has reached a daily limit: 2 of 2 ticks"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_request_for_a_person_pages_once_and_ends_with_a_good_tick_without_one() {
+    for tables in ["", "[posts]\n"] {
+        let directory = TestDir::new();
+        let answer = directory.file("answer");
+        std::fs::write(&answer, r"I stopped.\nNEEDS HUMAN: keep A or B? K3S_TOKEN=s3cret").unwrap();
+        let cli = format!(r#"printf '{{"type":"result","subtype":"success","result":"%s"}}\n' "$(cat {answer})""#);
+        let config = Config::default().persona("otto", tick(&cli, "200ms")).paging(&directory.file("pages"));
+        let node = directory.up_unchecked(&config.with(tables), &["--verbose"]);
+        let pages = || std::fs::read_to_string(node.file("pages")).unwrap_or_default();
+
+        node.wait_until(PATIENCE, "a page", || pages().contains("otto asks for a person"));
+        assert!(pages().contains("keep A or B? K3S_TOKEN=[masked]"), "{}", pages());
+        assert!(!node.get("agent-lior", "/status.json").contains("keep A"));
+
+        std::fs::write(&answer, "A line with NEEDS HUMAN: in its middle.").unwrap();
+        node.wait_healthy();
+        assert_eq!((node.starts("otto"), node.receipts().len()), (1, 0));
+    }
+}
+
+#[test]
+fn old_git_locks_are_removed_once_in_a_boot() {
+    let directory = TestDir::new();
+    let lock = directory.file("work/.git/index.lock");
+    let leave_lock = || {
+        std::fs::File::create(&lock).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    };
+    std::fs::create_dir_all(directory.file("work/.git")).unwrap();
+    leave_lock();
+    let otto = format!("{}\nworking_dir = '{}'\n", tick(CLI, "1h"), directory.file("work"));
+    let node = directory.up(&Config::default().persona("otto", otto), &[]);
+    await_ticks(&node, "otto", 1);
+    assert!(!std::fs::exists(&lock).unwrap(), "{}", node.log());
+
+    leave_lock();
+    kill(node.pid("otto"), Signal::KILL);
+    await_ticks(&node, "otto", 2);
+    assert!(std::fs::exists(&lock).unwrap());
 }

@@ -21,6 +21,7 @@ mod memory;
 mod obstacles;
 mod operator;
 mod outages;
+mod pauses;
 mod posts;
 mod progress;
 mod reports;

@@ -21,7 +21,7 @@ fn a_held_persona_stays_down_until_released_and_quorum_shows_the_hold() {
         node.unit("lior").main_pid.is_none()
             && (&hold["subject"], &hold["reason"], &hold["uid"]) == (&"lior".into(), &"upgrade".into(), &uid.into())
             && (&lior["state"], &lior["held_by"]) == (&"held".into(), &"operator".into())
-            && quorum.notes().contains(&format!("lior is held by uid {uid} until"))
+            && quorum.notes().contains("lior is held by ")
             && quorum.code == 1
     };
     node.wait_until(PATIENCE, "lior is down and held", is_held);
@@ -68,7 +68,19 @@ fn hold_says_when_it_ends_and_warns_of_months_and_release_says_what_it_ended() {
     assert!(node.ask(&["hold", "--all", "--for", "30m", "--reason", "shorter"]).contains(&end));
     assert!(node.ask(&["hold", "lior", "--reason", "upgrade"]).contains("until you run `zeta-bft release lior`"));
 
-    let ended = format!("That ended the hold of uid {}: deploy", rustix::process::getuid().as_raw());
-    assert!(node.ask(&["release", "--all"]).contains(&ended));
+    assert!(node.ask(&["release", "--all"]).contains("That ended the hold: deploy"));
     assert!(node.ask(&["release", "--all"]).ends_with(". The daily limits are reset\n"));
+}
+
+#[test]
+fn an_order_names_the_user_behind_sudo_only_if_root_gives_it() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    let mut hold = testkit::committee::command(node.path());
+    let said = hold.env("SUDO_UID", "1").args(["hold", "lior", "--reason", "upgrade"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&said.stdout).contains("Its ticks go on. To stop them, run `zeta-bft pause lior`"));
+
+    let is_root = rustix::process::getuid().is_root();
+    for said in [node.quorum().notes(), node.ask(&["history", "--operator"])] {
+        assert_eq!(said.contains("daemon"), is_root, "{said}");
+    }
 }

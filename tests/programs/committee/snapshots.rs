@@ -29,6 +29,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d(\.\d+)?Z", "[time]"),
         (r"\b\d+ (ms|s|min) ago", "[age] ago"),
         (r"\b(pid|uid|episode|kill -9) \d+(\.\d+)?", "$1 [n]"),
+        (r"held by \S+ until", "held by [user] until"),
         (r"127\.0\.0\.1:\d+", "127.0.0.1:[port]"),
         (r" +# ", "  # "),
         // Normalise the spacing of the PID column, because its width depends on the pids.
@@ -135,7 +136,7 @@ fn a_healthy_committee_and_a_hold() {
     assert_snapshot("errors-running", &run(node.path(), &lines));
 
     assert_snapshot("hold", &run(node.path(), &["hold lior --for 1h --reason upgrade"]));
-    await_event(&node, "lior: held by uid");
+    await_event(&node, "lior: held by ");
     assert_state(&node, "held");
     assert_snapshot("release", &run(node.path(), &["release lior"]));
     await_event(&node, "lior: hold ended");
@@ -159,7 +160,7 @@ fn a_crash_and_its_repair() {
     node.wait_until(PATIENCE, "the new warden takes a hold", || {
         node.run(&["hold", "--all", "--reason", "test"]).status.success()
     });
-    await_event(&node, "all subjects: held by uid");
+    await_event(&node, "all subjects: held by ");
     assert_eq!(node.log().matches("lior: repair: ").count(), 1, "{}", node.log());
 }
 

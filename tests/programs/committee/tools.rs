@@ -29,8 +29,8 @@ fn a_persona_whose_calls_cannot_run_is_blocked_and_paged_with_the_call_but_never
         await_ticks(&node, 2);
 
         for text in [read(&node, "pages"), stdout(&node, &["explain", "otto"])] {
-            assert!(text.contains("that call") && !text.contains("hunter2"), "{text}");
-            assert!(text.contains("To get one at once"), "{text}");
+            assert!(text.contains("`zeta-bft ticks otto last`") && !text.contains("hunter2"), "{text}");
+            assert!(text.contains("`zeta-bft tick otto`"), "{text}");
         }
         fs::remove_file(node.file("outage")).unwrap();
         await_health(&node, "ok");

@@ -50,9 +50,10 @@ fn a_personas_last_ticks_are_read_whole() {
     for name in ["lior", "vera"] {
         let persona = PersonaId::new(name).unwrap();
         let log = TickLog::locate(&Paths::below(&node.path("")), &persona, None, &persona).unwrap();
-        // The reader makes one line of each text.
-        let released = node.read(&format!("state/wrap-{name}/last-ticks/{name}.json")).replace(r"\n", "");
-        assert_contains(&json!(log.read()), &json(&released));
+        let released = node.read(&format!("state/wrap-{name}/last-ticks/{name}.json"));
+        let mut ticks: Vec<_> = log.read().unwrap().collect();
+        ticks.reverse();
+        assert_contains(&json!(ticks), &json(&released));
     }
 }
 

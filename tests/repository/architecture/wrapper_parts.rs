@@ -3,13 +3,14 @@
 use crate::{import_graph, imports, refuse, sources};
 
 /// What every part may use, then the five parts of a tick, then its sequence and the callers of that.
-const ORDER: [&str; 14] = [
+const ORDER: [&str; 15] = [
     "counts_file",
     "disks",
     "private_tmp",
     "repair_query",
     "process",
     "job",
+    "orders",
     "schedule",
     "run",
     "inspect",

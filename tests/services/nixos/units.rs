@@ -272,7 +272,7 @@ fn only_changed_units_get_a_new_generation() {
         ("", &[][..]),
         ("zeta.bft.personas.vera.stopped = true;", &[]),
         (r#"zeta.bft.mode = "act";"#, &daemons[..3]),
-        ("zeta.bft.personas.otto.tickIntervalSec = 61;", &daemons[..4]),
+        ("zeta.bft.personas.otto.tickIntervalSec = 61;", &["zeta-otto"]),
         (r#"zeta.bft.metrics.wrappers = "127.0.0.1:9600";"#, &daemons),
         (r#"zeta.bft.enable.alexa = true; zeta.bft.personas.alexa.harness = "qwen";"#, &daemons),
         (r#"zeta.bft.package = pkgs.callPackage ./deploy/nixos/package.nix { sourceRevision = "next"; };"#, &daemons),

@@ -5,7 +5,7 @@ use crate::{LOGIN, QUOTA, start, write};
 use testkit::local::{Node, wait_until};
 use testkit::webhook::Webhook;
 
-const ACKNOWLEDGED: &str = "the page about otto is acknowledged by uid ";
+const ACKNOWLEDGED: &str = "the page about otto is acknowledged by ";
 
 fn texts(webhook: &Webhook) -> Vec<String> {
     webhook.accepted().iter().map(|notice| notice["text"].as_str().unwrap().to_owned()).collect()

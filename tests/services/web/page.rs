@@ -54,8 +54,9 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let browser = &mut open(&node);
     browser.await_text("#summary", "Healthy");
     browser.await_text("#subjects", "otto ok up up up idle");
-    browser.await_text("#source", "The warden's view, served by lior's agent · live");
-    wait_until("a good tick is drawn", || browser.eval("document.querySelector('#lanes .tick.ok') !== null") == true);
+    browser.await_text("#source", "Confirmed by the node's coordinator · live");
+    browser.await_text("#ticks tbody", "ok");
+    browser.await_text("#figures", "Repairs on");
     assert_eq!(browser.text("#events"), "", "good ticks take no row");
     assert!(green_elements(browser) > 0);
     assert_eq!((browser.text("#posts-summary"), browser.text("#fleet-summary")), Default::default());
@@ -72,14 +73,14 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.emulate(1000, "light");
     browser.screenshot("light");
 
-    node.ask(&["hold", "--all", "--reason", &format!("{MARKUP} {SECRET}")]);
+    node.ask(&["hold", "--all", "--reason", &format!("`a` {MARKUP} {SECRET}")]);
     let error = format!("Error: Cannot find module {MARKUP} {SECRET} {}", "x".repeat(120));
     std::fs::write(node.file("error-otto"), error).unwrap();
     browser.await_text("#summary", "otto: failing");
-    browser.await_text("#problems", "sudo zeta-bft explain otto");
-    browser.await_text("#problems", "zeta-bft release --all");
-    browser.await_text("#problems", &format!("until released: {MARKUP} [masked]"));
-    browser.await_text("#events", "failed (exit status 1)");
+    browser.await_text("#problems", "' explain otto");
+    browser.await_text("#notices", "' release --all");
+    browser.await_text("#notices", &format!("until released: `a` {MARKUP} [masked]"));
+    browser.await_text("#ticks details:nth-child(2) summary", "otto failed");
     assert_eq!(browser.eval("document.querySelectorAll('main img, main script').length"), 0);
     let data = http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
     assert!(data.contains("[masked]") && !data.contains("Zq7") && !data.contains("Cannot find"), "{data}");
@@ -94,7 +95,7 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#figures", "0 of 3");
     browser.await_text("#summary.error strong", "otto: failing");
     browser.await_text("#problems article.warning:first-child", "otto: failing");
-    browser.await_text("#problems article:first-child", "It is held by uid ");
+    browser.await_text("#problems article:first-child", "It is held by ");
     assert_fits_a_phone(browser, "none-works-phone");
 
     // Suspend the agent that serves the status page. The page must then mark its data as stale. The hold placed above
@@ -107,18 +108,15 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#source", "live");
 
     let warden = Stopped::new(node.child(&["warden"]).unwrap());
-    browser.await_text(
-        "#summary",
-        "Warden unreachable: nothing is repaired See the output of zeta-bft up, and restart it",
-    );
+    browser.await_text("#summary", "Warden unreachable: nothing is repaired See the output of zeta-bft ");
     browser.await_text("#problems article.error", "the warden does not answer, so nothing is repaired");
-    assert!(browser.text("#source").starts_with("The unverified view of lior's agent"));
+    assert!(browser.text("#source").starts_with("Unconfirmed: only what lior's"));
     assert!(!browser.text("main").contains("no vote") && browser.text("#figures").is_empty());
     browser.await_text("#bars", "otto not known");
     assert_eq!(green_elements(browser), 0);
     browser.screenshot("unverified");
     drop(warden);
-    browser.await_text("#source", "The warden's view");
+    browser.await_text("#source", "Confirmed");
 
     let agents = ["otto", "vera"].map(|persona| Stopped::new(node.child(&["agent", persona]).unwrap()));
     browser.await_text("#summary", "Quorum lost: nothing can be repaired 1 of 3 vendors can vote");
@@ -150,8 +148,8 @@ fn the_page_shows_the_posts_and_the_fleet() {
     assert_fits_a_phone(browser, "posts-and-fleet-phone");
 
     // Only `fleet release` ends a fleet hold, so the status page must not suggest `release --all`.
-    browser.await_text("#problems", "zeta-bft fleet release");
-    assert!(!browser.text("#problems").contains("release --all"));
+    browser.await_text("main", "' fleet release");
+    assert!(!browser.text("main").contains("release --all"));
     node.run(&["fleet", "release"]);
     wait_until("the hold has ended", || !node.run(&["status"]).text.contains("held by the fleet"));
 
@@ -200,21 +198,25 @@ fn the_headline_and_its_asides_are_drawn_as_given_and_personas_that_are_off_get_
     let title = format!("shop: failing: {MARKUP} {}", "x".repeat(80));
     status["headline"] = serde_json::json!({ "tone": "error", "title": title, "text": "Run `zeta-bft status`." });
     status["fleet_alert"] = "node-3 is silent".into();
+    status["dir"] = serde_json::Value::Null;
     status["asides"] = ["3 personas are off"].into();
     status["problems"] = serde_json::json!([
         { "severity": "error", "text": "shop: failing", "is_off": false },
         { "severity": "notice", "text": "otto: stopped", "is_off": true },
     ]);
     for subject in status["subjects"].as_array_mut().unwrap() {
-        subject["is_off"] = subject["ticks"].is_array().into();
+        subject["is_off"] = (!subject["name"].as_str().unwrap().ends_with("/agent")).into();
     }
     browser.eval(&format!("void (window.fetch = async () => Response.json({status}))"));
 
-    browser.await_text("#summary.error", &format!("{title} Run zeta-bft status. node-3 is silent 3 personas are off"));
+    browser.await_text(
+        "#summary.error",
+        &format!("{title} Run sudo zeta-bft status. node-3 is silent 3 personas are off"),
+    );
     assert_eq!(browser.text("#summary .warning"), "node-3 is silent");
     assert_eq!(browser.text("#problems"), "shop: failing");
     assert_eq!(browser.eval("document.querySelectorAll('#subjects tbody tr').length"), 3, "only the agents have rows");
-    assert_eq!(browser.eval("document.querySelectorAll('.lane, #summary img').length"), 0);
+    assert_eq!(browser.eval("document.querySelectorAll('#summary img').length"), 0);
 
     assert_fits_a_phone(browser, "headline-phone");
     browser.emulate(390, "light");
@@ -222,5 +224,52 @@ fn the_headline_and_its_asides_are_drawn_as_given_and_personas_that_are_off_get_
         browser.eval("document.querySelector('#problems h3').getBoundingClientRect().bottom < innerHeight"),
         true
     );
+    assert_eq!(browser.errors, [""; 0]);
+}
+
+/// Only systemd has services, k3s and reboots, so the browser gets a real document with constructed entries.
+#[test]
+fn a_service_k3s_and_a_reboot_are_drawn_with_local_times_and_commands_that_work_as_pasted() {
+    let node = committee("");
+    let browser = &mut open(&node);
+    browser.await_text("#subjects", "otto ok");
+
+    let body = http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
+    let mut status: serde_json::Value = serde_json::from_str(&body).unwrap();
+    status["dir"] = serde_json::Value::Null;
+    status["problems"] = serde_json::json!([
+        { "severity": "error", "action": "needed", "subject": "shop", "text": "shop: failing", "tried": "4 restarts",
+          "next_step": "Run `journalctl -u shop.service`." },
+        { "severity": "error", "action": "not_yet", "subject": "k3s", "text": "k3s: failing",
+          "changes": { "what": "k3s was upgraded at 2027-01-02T03:04:05Z", "way_back": "Run `zeta-bft runbooks`." } },
+        { "severity": "notice", "action": "none", "text": "otto is idle" },
+    ]);
+    status["boots"] = serde_json::json!([
+        { "at_ms": status["at_ms"], "is_unclean": true, "text": "The node rebooted", "command": "journalctl -r" },
+    ]);
+    let repair =
+        serde_json::json!({ "at": "2027-01-02T03:04:05Z", "subject": "shop", "action": "restart", "voters": [] });
+    status["repairs"] = vec![repair; 13].into();
+    let skipped = serde_json::json!([{ "result": "skipped", "ended_ms": 0, "cost_usd": null }]);
+    status["personas_ticks"] = ["lior", "otto"]
+        .map(|name| serde_json::json!({ "persona": name, "running_ms": null, "ticks": skipped }))
+        .to_vec()
+        .into();
+    browser.eval(&format!("void (window.fetch = async () => Response.json({status}))"));
+
+    browser.await_text("#problems", "Tried4 restarts Next stepRun sudo journalctl -u shop.service.");
+    browser.await_text("#problems", "Way backRun sudo zeta-bft runbooks.");
+    assert!(!browser.text("#problems").contains("05Z") && !browser.text("#problems").contains("idle"));
+    assert_eq!(browser.text("#notices"), "otto is idle");
+    browser.await_text("#outages", "The node rebooted sudo journalctl -r");
+    browser.await_text("#events", "Older repairs are left out");
+    browser.await_text("#ticks tbody tr", "skipped");
+    assert_eq!(browser.eval("getComputedStyle(document.querySelector('#problems code')).userSelect"), "all");
+
+    browser.eval("document.querySelectorAll('#ticks summary')[1].click()");
+    testkit::local::stays_true(2, "the table stays open", || {
+        browser.eval("document.querySelectorAll('#ticks details')[1].open") == true
+    });
+    assert_fits_a_phone(browser, "service-k3s-reboot-phone");
     assert_eq!(browser.errors, [""; 0]);
 }

@@ -185,6 +185,15 @@ impl ChangeDraft {
         let snapshot = ConfigSnapshot::new(&sources, &settings, next.roster.digest());
         notes.extend(check_limits(request, &settings, &snapshot)?);
 
+        for (name, persona) in &settings.personas {
+            if let Some(dir) = persona.working_dir.as_ref().filter(|dir| dir.try_exists().is_ok_and(|exists| !exists)) {
+                notes.push(format!(
+                    "{name}'s working_dir {} does not exist, so its ticks fail until it does",
+                    dir.display()
+                ));
+            }
+        }
+
         let vendors = next.roster.vendors().len();
         if vendors >= 5 && next.roster.q() < 3 && current_roster.vendors().len() < vendors {
             notes.push(format!(
@@ -238,7 +247,7 @@ impl ChangeDraft {
     }
 }
 
-/// Refuses to `apply` an edit with a daily limit that cannot hold. A limit that the warden runs with already only gets
+/// Refuses to `apply` an edit with a daily limit that cannot hold. A limit that the wrappers run with already only gets
 /// a note, so that `apply` can finish an upgrade. Other commands give the note too.
 fn check_limits(
     request: &ChangeRequest,
@@ -246,8 +255,12 @@ fn check_limits(
     snapshot: &ConfigSnapshot,
 ) -> Result<Vec<String>, Failure> {
     let limits = config::limits::list_unmeasured(settings);
-    let is_edited = loaded::read_stamp(&settings.paths, &Daemon::Warden)
-        .is_none_or(|stamp| snapshot.requires_restart(&stamp, &Daemon::Warden, &settings.paths));
+    let paths = &settings.paths;
+    let is_outdated = |daemon| {
+        loaded::read_stamp(paths, &daemon).is_some_and(|stamp| snapshot.requires_restart(&stamp, &daemon, paths))
+    };
+    let is_edited = loaded::read_stamp(paths, &Daemon::Warden).is_none()
+        || settings.personas.keys().cloned().map(Daemon::Wrapper).any(is_outdated);
     if is_edited
         && matches!(request, ChangeRequest::Apply { .. })
         && let Some(limit) = limits.first()

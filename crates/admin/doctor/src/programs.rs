@@ -56,6 +56,11 @@ pub(super) async fn check(
     checkout::check(file_system, settings, section).await;
     for (id, persona) in &settings.personas {
         let subject = settings.policy.subject(&SubjectName::wrapper(id));
+        if let Some(fault) = zeta_bft_report::environment_file::describe_dropped_line(&settings.paths, id) {
+            let fix =
+                "correct that line and restart the persona. systemd has logged the line, so replace any key in it";
+            section.error("environment-line-dropped", id.as_str(), fault, fix);
+        }
         let unit = subject.and_then(|subject| units.get(&subject.unit));
         let environment = match (read_process_environment(file_system, &settings.paths.wrapper_socket(id)).await, unit)
         {

@@ -49,7 +49,7 @@ const DRILL_OVERRIDE_FILE: &str = "90-drill.toml";
 const DRILL_OVERRIDE_TEXT: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
                      [policy.drill]\nenabled = true\n";
 /// The files that a daemon publishes beside its socket. They are stale once the daemon has exited.
-const RUNTIME_FILES: [&str; 9] = [
+const RUNTIME_FILES: [&str; 10] = [
     "metrics",
     "loaded.json",
     "notes.json",
@@ -57,6 +57,7 @@ const RUNTIME_FILES: [&str; 9] = [
     "late.json",
     "last-error.json",
     "day.json",
+    "activity.json",
     "disk-space.json",
     "disk-growth.json",
 ];

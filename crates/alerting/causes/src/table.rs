@@ -86,6 +86,9 @@ causes! {
     SettingsLoosened = "settings_loosened" => pages_as(Cause::Settings).action(IfUnintended);
     Blocked = "blocked" => NO_PAGE;
     Stalled = "stalled" => warning(AT_ONCE);
+    /// A model has asked for a person.
+    NeedsHuman = "needs_human" => warning(AT_ONCE).unless_notice().action(Needed);
+    PushFails = "push_fails" => warning(AT_ONCE);
     /// Disk space, memory or process ids are close to the kubelet's eviction threshold, or to zero.
     EvictionNear = "eviction_near" =>
         warning(AT_ONCE).from(K3sCheck("a resource of the node is running out")).listed_as("pressure");
@@ -125,6 +128,7 @@ causes! {
     OldVersion = "old_version" => NO_PAGE.action(Needed);
     Freeze = "freeze" => NO_PAGE.action(IfItLasts).listed_as("node");
     Hold = "hold" => NO_PAGE.action(IfUnintended);
+    Paused = "paused" => NO_PAGE.action(IfUnintended);
     PagesUndelivered = "pages_undelivered" => critical(ERROR_WAIT);
     PostsUnstaffed = "posts_unstaffed" =>
         warning(VENDOR_WAIT).repeats(Hourly).until(Staffed).calm(minutes(1)).listed_as("post");

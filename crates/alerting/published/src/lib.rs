@@ -9,14 +9,17 @@
 //!
 //! The status crate decides what these mean for the node, and what the operator should do.
 
+pub mod activity;
 pub mod debounce;
 pub mod opinion;
 pub mod outages;
 pub mod own_text;
+pub mod pause;
 pub mod persona_days;
 pub mod recent_ticks;
 pub mod runaway;
 pub mod runbooks;
+mod segments;
 pub mod sentence;
 pub mod settings_note;
 pub mod staffing;

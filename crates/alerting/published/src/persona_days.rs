@@ -81,7 +81,7 @@ pub fn day_file(paths: &Paths, member: &PersonaId) -> PolledFile<PersonaDays> {
 }
 
 impl PersonaDays {
-    /// Adds a tick that ended at `at_ms`. Without a `report`, the last one stays. The oldest hour, and the persona that
+    /// Adds a tick that ended at `at_ms`. A good tick replaces the last `report`. The oldest hour, and the persona that
     /// has been idle longest, are dropped once there are too many.
     pub fn add_tick(&mut self, persona: &str, at_ms: u64, tick: TickCounts, report: Option<BriefAnswer>) {
         let day = self.0.entry(persona.to_owned()).or_default();
@@ -91,7 +91,9 @@ impl PersonaDays {
 
         let counts = day.hours.entry(hour).or_default();
         *counts = counts.plus(tick);
-        day.report = report.or(day.report.take());
+        if tick.good > 0 {
+            day.report = report;
+        }
         if day.hours.len() > KEPT_HOURS {
             day.hours.pop_first();
         }

@@ -1,32 +1,56 @@
-//! A persona's last ticks, which the wrapper that ran them records for `explain`.
+//! A persona's ticks of the last week, which the wrapper that ran them records for `ticks` and `explain`.
 //!
-//! The file is private to the wrapper's user, and survives restarts. That user can write it, so the reader masks and
-//! bounds its content.
+//! The files are private to the wrapper's user. That user can write them, so the reader masks and bounds their content.
 
+use crate::segments::{self, SegmentLog};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
+use zeta_bft_core::protocol::evidence::{Reason, closed_set};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_untrusted as untrusted;
 
-/// How many ticks are kept and shown.
-pub const KEPT_TICKS: usize = 5;
-/// More text is stored than shown, so that a secret at the end of the shown part is still recognised.
-const STORED_BYTES: usize = 1024;
-const MAX_FILE_BYTES: u64 = 128 * 1024;
+pub use crate::segments::RETENTION;
 
-/// One finished tick. The fields are part of `explain --json`.
+const LIST_BYTES: u64 = 16 << 20;
+const DETAILS_BYTES: u64 = 48 << 20;
+const MAX_RELEASED_BYTES: u64 = 128 * 1024;
+
+closed_set!(
+    /// Why a tick has no result.
+    Unfinished {
+        Quiet = "quiet",
+        NoWork = "no_work",
+        DailyLimit = "daily_limit",
+        Paused = "paused",
+        Stopped = "stopped",
+    }
+);
+
+impl Unfinished {
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Quiet => "nothing has changed on the node",
+            Self::NoWork => "its `when` command found no work",
+            Self::DailyLimit => "a daily limit is reached",
+            Self::Paused => "paused",
+            Self::Stopped => "ended before it had finished",
+        }
+    }
+}
+
+/// One tick, or the first of a run of ticks that were skipped for one reason. The fields are part of `ticks --json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoggedTick {
     /// Unix milliseconds.
     pub ended_ms: u64,
     pub duration_ms: u64,
-    /// `tick_ok`, or why the tick failed.
+    /// `tick_ok`, why the tick failed, or an [`Unfinished`].
     pub reason: String,
     pub error_line: Option<String>,
     /// The start of the model's last message, or of a plain command's output.
@@ -38,11 +62,83 @@ pub struct LoggedTick {
     pub cost_usd: Option<f64>,
 }
 
+closed_set!(
+    #[derive(Serialize)]
+    #[serde(rename_all = "lowercase")]
+    TickResult {
+        Ok = "ok",
+        Failed = "failed",
+        Skipped = "skipped",
+        Stopped = "stopped",
+    }
+);
+
+impl LoggedTick {
+    pub fn id(&self) -> String {
+        format!("{:x}", self.ended_ms)
+    }
+
+    pub fn result(&self) -> TickResult {
+        match Unfinished::from_word(&self.reason) {
+            Some(Unfinished::Stopped) => TickResult::Stopped,
+            Some(_) => TickResult::Skipped,
+            None if self.reason == Reason::TickOk.as_str() => TickResult::Ok,
+            None => TickResult::Failed,
+        }
+    }
+
+    /// Makes each text one short line, with secrets masked.
+    #[must_use]
+    pub fn sanitised(mut self) -> Self {
+        for text in self.error_line.iter_mut().chain([&mut self.answer, &mut self.reason]) {
+            *text = untrusted::safe_line(text);
+        }
+        self
+    }
+}
+
+/// What the model did in one tick.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TickDetails {
+    /// That of its [`LoggedTick`].
+    pub ended_ms: u64,
+    /// How many calls before `calls` were too many to keep.
+    pub calls_left_out: u32,
+    pub calls: Vec<LoggedCall>,
+    pub answer: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LoggedCall {
+    pub tool: String,
+    /// The command, or one line for each argument.
+    pub input: String,
+    /// `ok`, `failed` or `denied`. `None` if no result was seen.
+    pub result: Option<String>,
+    pub exit_status: Option<i64>,
+    pub output: String,
+}
+
+impl TickDetails {
+    /// Passes each text through `mask`.
+    pub fn mask(&mut self, mask: impl Fn(&str) -> String) {
+        let of_calls = self
+            .calls
+            .iter_mut()
+            .flat_map(|LoggedCall { tool, input, result, output, .. }| [tool, input, output].into_iter().chain(result));
+        of_calls.chain([&mut self.answer]).for_each(|text| *text = mask(text));
+    }
+}
+
 /// The ticks of one persona on one wrapper.
 #[derive(Debug)]
 pub struct TickLog {
-    dir: PathBuf,
-    file: PolledFile<Vec<LoggedTick>>,
+    list: SegmentLog,
+    details: SegmentLog,
+    /// The last five ticks, as releases up to 0.9.0 stored them.
+    released: PathBuf,
 }
 
 impl TickLog {
@@ -55,43 +151,44 @@ impl TickLog {
             }
         };
 
-        let mut file = PolledFile::new(dir.join(format!("{persona}.json")), MAX_FILE_BYTES).private();
-        if let Some(uid) = uid {
-            file = file.owned_by(uid);
+        Some(Self {
+            list: SegmentLog { dir: dir.join(format!("{persona}.list")), max_bytes: LIST_BYTES, owner: uid },
+            details: SegmentLog { dir: dir.join(format!("{persona}.details")), max_bytes: DETAILS_BYTES, owner: uid },
+            released: dir.join(format!("{persona}.json")),
+        })
+    }
+
+    /// Records a tick. The caller masks its `details`.
+    pub fn append(&self, tick: &LoggedTick, details: Option<&TickDetails>) -> io::Result<()> {
+        if self.released.symlink_metadata().is_ok_and(|file| segments::is_expired(&file)) {
+            files::remove(&self.released)?;
         }
-        Some(Self { dir, file })
-    }
 
-    pub fn append(&self, mut tick: LoggedTick) -> io::Result<()> {
-        tick.error_line.iter_mut().chain([&mut tick.answer]).for_each(shorten);
-        let mut ticks = self.read_last(KEPT_TICKS - 1);
-        ticks.push(tick);
-
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        self.file.write(&ticks)
-    }
-
-    /// The ticks, oldest first, with secrets masked. Empty if the file is missing, invalid or another user's.
-    pub fn read(&self) -> Vec<LoggedTick> {
-        let mut ticks = self.read_last(KEPT_TICKS);
-        for tick in &mut ticks {
-            for text in tick.error_line.iter_mut().chain([&mut tick.answer, &mut tick.reason]) {
-                *text = untrusted::safe_line(text);
-            }
+        self.list.append(tick)?;
+        match details {
+            Some(details) => self.details.append(details),
+            None => self.details.prune(),
         }
-        ticks
     }
 
-    fn read_last(&self, count: usize) -> Vec<LoggedTick> {
-        let mut ticks = self.file.read().unwrap_or_default();
-        ticks.split_off(ticks.len().saturating_sub(count))
-    }
-}
+    /// The ticks, newest first. Their texts are not [sanitised](LoggedTick::sanitised).
+    pub fn read(&self) -> io::Result<impl Iterator<Item = LoggedTick>> {
+        let mut released = PolledFile::<Vec<LoggedTick>>::new(&self.released, MAX_RELEASED_BYTES);
+        if let Some(uid) = self.list.owner {
+            released = released.owned_by(uid);
+        }
 
-/// Cuts `text` to about [`STORED_BYTES`]. The cut is between two words, because half a secret would not be masked.
-fn shorten(text: &mut String) {
-    if text.len() > STORED_BYTES {
-        let start = &text[..text.floor_char_boundary(STORED_BYTES)];
-        *text = format!("{}…", start.trim_end_matches(|c: char| c.is_ascii_graphic()));
+        let ticks = self.list.read_lines()?.filter_map(|line| serde_json::from_str(&line).ok());
+        Ok(ticks.chain(released.read().unwrap_or_default().into_iter().rev()))
+    }
+
+    /// What the model did in the tick that ended at `ended_ms`, with secrets masked. `None` if that is not kept.
+    pub fn read_details(&self, ended_ms: u64) -> Option<TickDetails> {
+        let start = format!("{{\"ended_ms\":{ended_ms},");
+        let line = self.details.read_lines().ok()?.find(|line| line.starts_with(&start))?;
+
+        let mut details: TickDetails = serde_json::from_str(&line).ok()?;
+        details.mask(|text| untrusted::mask::mask_lines(&untrusted::strip_controls(text)));
+        Some(details)
     }
 }

@@ -77,6 +77,8 @@ pub struct WrapperNotes {
     /// Whether the persona has reached its daily cost limit. Always false with guard posts, which enforce the limits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_at_cost_limit: bool,
+    /// What counts towards the daily limits. `None` with guard posts, which keep the counts.
+    pub used: Option<DailyUse>,
     /// The daily limit that is used up. Always `None` with guard posts, and from releases up to 0.7.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spent_limit: Option<SpentLimit>,
@@ -94,6 +96,16 @@ pub struct WrapperNotes {
     pub same_answers: Option<u32>,
     /// Set if many recent ticks failed. Always `None` with guard posts, which count a persona's ticks on all wrappers.
     pub failing_ticks: Option<FailingTicks>,
+}
+
+/// What a persona's ticks and questions have used on one day.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DailyUse {
+    /// Days since 1970, in UTC.
+    pub day: u64,
+    pub ticks: u32,
+    pub tokens: u64,
+    pub cost_micros: u64,
 }
 
 /// A recent change of the CLI's installation.

@@ -90,3 +90,8 @@ pub(crate) fn systemctl_phrase(verb: &str, subject: &str, setup: &LocalSetup) ->
         None => "restart `zeta-bft up`".to_owned(),
     }
 }
+
+/// Advice for a persona whose tool calls fail.
+pub(crate) fn read_call_advice(persona: &str) -> String {
+    format!("Read the whole call with `zeta-bft ticks {persona} last`, and fix what it reports.")
+}

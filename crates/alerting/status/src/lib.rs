@@ -14,6 +14,7 @@ mod missing_votes;
 pub mod outage;
 pub mod overview;
 pub mod page_text;
+pub mod person;
 pub mod problems;
 pub mod prospect;
 pub mod receipts;

@@ -23,6 +23,7 @@
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root
 //! can read.
 
+pub mod activity;
 pub mod boots;
 pub mod collectors;
 pub(crate) mod crashes;
@@ -230,5 +231,6 @@ pub fn survey(node: &SurveyedNode, other_problems: &[Problem]) -> Vec<Problem> {
         .chain(pages::problems(node, other_problems))
         .chain(rollout::failed_rollout_problem(node))
         .chain(wrappers::problems(node))
+        .chain(activity::problems(node))
         .collect()
 }

@@ -270,5 +270,5 @@ pub(crate) fn is_operators_hold(hold: &HoldView) -> bool {
 
 /// The display name of the user that placed a hold.
 pub fn holder_name(hold: &HoldView) -> String {
-    HoldOwner::decode(hold.uid).to_string()
+    if is_fleet_hold(hold) { "the fleet".to_owned() } else { crate::person::user_name(hold.uid) }
 }

@@ -248,7 +248,7 @@ impl WrapperObserver {
         let limit = self.answer_timeout();
 
         tokio::spawn(async move {
-            let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest {})).await;
+            let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest::default())).await;
             let Ok(Ok(answer)) = answer else {
                 let _ = events.send(ConnectionEvent::Broken).await;
                 return;

@@ -21,7 +21,7 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::grpc::error::ServeError;
-use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, calling_process, serve};
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, calling_process, ordering_user, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
 use zeta_bft_untrusted as untrusted;
@@ -181,6 +181,7 @@ impl FleetGateService for FleetSocket {
             return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
         }
 
+        let uid = ordering_user(&request)?;
         let reason = checked_reason(&request.get_ref().reason)?;
         let mut changes = self.mailbox.news();
         let answer = self.mailbox.request(|reply| WardenInput::SlotOverridden { uid, reason, reply }).await?;

@@ -172,7 +172,7 @@ pub async fn run<B: Backend>(
     let own_state =
         survey::JournalAndExecutorState { journal_file, is_executor_failing: is_executor_failing.subscribe() };
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
-    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_state));
+    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), mailbox.clone(), metrics.clone(), own_state));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::keep_status_published(Arc::clone(&settings), mailbox.clone()));
 

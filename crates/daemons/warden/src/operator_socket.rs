@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::{WardenAnswer, WardenInput};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::server::calling_process;
+use zeta_bft_net::grpc::server::{calling_process, ordering_user};
 use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::operator_service_server::{OperatorService, OperatorServiceServer, SERVICE_NAME};
@@ -77,13 +77,13 @@ impl OperatorSocket {
         request: Request<T>,
         read_order: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
-        let peer = calling_process(&request)?;
-        self.operators.check(peer)?;
+        self.operators.check(calling_process(&request)?)?;
+        let uid = ordering_user(&request)?;
 
         let (order, reason) = read_order(request.get_ref())?;
         let reason = checked_reason(reason)?;
-        tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
-        match self.mailbox.request(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
+        tracing::info!(uid, ?order, reason, "operator command received");
+        match self.mailbox.request(|reply| WardenInput::Ordered { uid, order, reason, reply }).await? {
             WardenAnswer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
             WardenAnswer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
             other => Err(refusal_status(other)),

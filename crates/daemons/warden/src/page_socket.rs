@@ -6,7 +6,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::server::calling_process;
+use zeta_bft_net::grpc::server::{calling_process, ordering_user};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
 use zeta_bft_paging::link::Order;
@@ -33,9 +33,8 @@ impl PageSocket {
     fn require_operator<T>(&self, request: &Request<T>, command_name: &str) -> Result<u32, Status> {
         let refusal = || Status::permission_denied(format!("{command_name} needs the operator socket"));
         let operator = self.operator.ok_or_else(refusal)?;
-        let caller = calling_process(request)?;
-        operator.check(caller)?;
-        Ok(caller.uid)
+        operator.check(calling_process(request)?)?;
+        ordering_user(request)
     }
 
     /// Has the pager send a test page or digest for an operator, and returns the results.

@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::LogThrottle;
-use zeta_bft_net::grpc::server::calling_process;
+use zeta_bft_net::grpc::server::{calling_process, ordering_user};
 use zeta_bft_net::runbook_v1 as v1;
 use zeta_bft_net::runbook_v1::runbook_service_server::{RunbookService, RunbookServiceServer};
 use zeta_bft_published::runbooks;
@@ -82,9 +82,10 @@ impl RunbookService for RunbookSocket {
             return Err(Status::permission_denied("an order needs the operator socket"));
         };
         operators.check(peer)?;
+        let uid = ordering_user(&request)?;
 
         let v1::OrderRequest { runbook, undo, dry_run, reason } = request.into_inner();
-        let order = RunbookOrder { runbook, undo, uid: peer.uid, reason: checked_reason(&reason)? };
+        let order = RunbookOrder { runbook, undo, uid, reason: checked_reason(&reason)? };
         tracing::info!(?order, dry_run, "operator command received");
         let answer = self.mailbox.request(|reply| WardenInput::RunbookOrdered { order, dry_run, reply }).await?;
         Ok(Response::new(v1::OrderResponse { after: accepted_seq(answer)? }))

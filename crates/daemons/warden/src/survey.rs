@@ -1,18 +1,23 @@
 //! Periodically collects the problems that the protocol core cannot see. They never cause a vote or a repair.
+//! The core is only told which personas root has paused.
 
 use super::settings::WardenSettings;
+use crate::mailbox::Mailbox;
 use crate::metrics::WardenMetrics;
 use crate::pager_link::Pager;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_causes::Cause;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_host::clock;
 use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, disk, executor, journal, survey};
-use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
+use zeta_bft_status::tracker::START_LIMIT;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval once no problem has been found for [`CALM_AFTER`]. It must stay below the alerter's `NOTES_LAG`.
@@ -27,15 +32,17 @@ pub(super) struct JournalAndExecutorState {
     pub(super) is_executor_failing: watch::Receiver<bool>,
 }
 
-/// Checks the node every few seconds, and passes the problems that it finds to `tracker`.
+/// Checks the node every few seconds, and passes the problems that it finds to the tracker.
 pub(super) async fn run(
     settings: Arc<WardenSettings>,
     pager: Pager,
-    tracker: ProblemTracker,
+    mailbox: Mailbox,
     metrics: WardenMetrics,
     state: JournalAndExecutorState,
 ) {
     let state = Arc::new(state);
+    let tracker = mailbox.tracker.clone();
+    let mut last_paused = BTreeSet::new();
     let paths = settings.paths.clone();
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
@@ -61,6 +68,12 @@ pub(super) async fn run(
 
         problems.extend(pager.absence_problem(&paths));
 
+        let pauses = problems.iter().filter(|problem| problem.cause == Cause::Paused);
+        let paused: BTreeSet<_> = pauses.filter_map(|pause| SubjectName::new(pause.subject.as_ref()?).ok()).collect();
+        if paused != last_paused && mailbox.submit(WardenInput::PausesRead(paused.clone())).await.is_ok() {
+            last_paused = paused;
+        }
+
         let invalid = problems.iter().find(|problem| problem.cause == Cause::Configuration);
         if !was_invalid && let Some(problem) = invalid {
             tracing::warn!("{}", problem.text);
@@ -68,7 +81,7 @@ pub(super) async fn run(
         was_invalid = invalid.is_some();
 
         let now = clock::now();
-        if !problems.is_empty() {
+        if problems.iter().any(|problem| problem.cause != Cause::Paused) {
             calm_from = now + CALM_AFTER;
         }
         tracker.set_surveyed_problems(problems);

@@ -1,5 +1,6 @@
 //! Checks the node for faults that a tick's output does not show. It only reports them: the judge gives the verdict.
 
+pub(crate) mod boot_locks;
 pub mod obstacle;
 mod rules_check;
 mod shell_test;

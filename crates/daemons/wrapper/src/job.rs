@@ -48,6 +48,8 @@ pub(crate) struct TickJob {
     pub reporting: ReportingSettings,
     /// Whether a guard post waits for the result, so that `quiet_interval` must not skip the tick.
     pub needs_result: bool,
+    /// Whether the operator has asked for this tick, so that only a daily limit can skip it.
+    pub is_requested: bool,
     /// The brief from the guard post that requested the tick.
     pub posts_brief: Option<String>,
     /// The tick is stopped when this value becomes true.
@@ -74,6 +76,7 @@ impl TickJob {
             under_repair: repair_query::NO_SUBJECT.to_owned(),
             reporting: wrapper.settings.work.reporting,
             needs_result: false,
+            is_requested: false,
             posts_brief: None,
             wrapper,
             relay,

@@ -21,6 +21,7 @@ mod disks;
 mod inspect;
 mod job;
 mod judge;
+mod orders;
 mod private_tmp;
 mod process;
 mod publish;
@@ -214,6 +215,7 @@ pub async fn run(
         schedule,
         keeper,
         judge::TickJudge::open(&config),
+        publish::tick_log::TickLogger::open(&config),
         progress.clone(),
         Arc::clone(&disks),
     );

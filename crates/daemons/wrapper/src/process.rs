@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
-use zeta_bft_harness::{FinishedRun, OutputCapture, ProcessEnd, RetryWatch, error_line};
+use zeta_bft_harness::{FinishedRun, OutputCapture, ProcessEnd, RetryWatch, Transcript, error_line};
 use zeta_bft_host::paths::ServiceManager;
 
 /// How often orphans of a running tick are reaped.
@@ -73,8 +73,8 @@ pub(super) struct TickWatches {
     /// `None` unless the command is a preset that streams events.
     pub silence: Option<silence::SilenceWatch>,
     pub runaway: runaway::RunawayWatch,
-    /// Receives what the run has spent, even if it is interrupted.
-    pub spent: watch::Sender<RunSpending>,
+    /// Receives what the run has spent and done, even if it is interrupted.
+    pub spent: watch::Sender<(RunSpending, Transcript)>,
     /// Receives the run's output.
     pub relay: OutputRelay,
     /// Receives the time of the run's latest output.
@@ -236,7 +236,7 @@ impl CommandRunner<'_> {
         let mut capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         capture.mask_answer(|answer| secrets.mask_known_values(answer));
         if let Some(watches) = watches {
-            watches.spent.send_replace(RunSpending::from_capture(&capture));
+            watches.spent.send_replace((RunSpending::from_capture(&capture), capture.transcript().clone()));
         }
 
         let mut ended = ended?;

@@ -1,4 +1,4 @@
-//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through
+//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `ticks` through
 //! [`tick_log`], and the daily digest through [`days`].
 
 pub mod days;

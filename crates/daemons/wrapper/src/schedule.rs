@@ -46,7 +46,7 @@ impl TickSchedule {
             self.work.record_quiet_tick(&job.runner()).await?;
             return Some(ScheduleDecision::Quiet);
         }
-        if self.work.admit_tick(&job.runner()).await? {
+        if self.work.admit_tick(&job.runner(), job.is_requested).await? {
             return Some(ScheduleDecision::RunNow);
         }
 

@@ -2,7 +2,7 @@
 //! is stopped first.
 
 use crate::disks::DiskMonitor;
-use crate::inspect::TickInspector;
+use crate::inspect::{TickInspector, boot_locks};
 use crate::job::{TickJob, TickRole};
 use crate::judge::TickJudge;
 use crate::process::runaway::RunawayWatch;
@@ -14,18 +14,21 @@ use crate::publish::tick_log::TickLogger;
 use crate::run::spending::CostTracker;
 use crate::run::{self, FinishedTick, TickOutcome, brief};
 use crate::schedule::{ScheduleDecision, TickSchedule, login};
-use crate::{WrapperConfig, private_tmp, repair_query};
+use crate::{WrapperConfig, orders, private_tmp, repair_query};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::daily::UsageCounts;
-use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport};
+use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport, Transcript};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_judge::{SettingsEvidence, TickVerdict, schedule_now_if_settings_damaged};
+use zeta_bft_published::tick_log::Unfinished;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::NodeOverview;
@@ -49,6 +52,8 @@ pub(crate) struct TickPipeline {
     log: TickLogger,
     pub notes: NotesFile,
     pub progress: TickProgress,
+    /// The operator's last request for a tick of each persona that this wrapper has served, in Unix milliseconds.
+    served_requests: BTreeMap<PersonaId, Option<u64>>,
 }
 
 impl TickPipeline {
@@ -56,6 +61,7 @@ impl TickPipeline {
         schedule: TickSchedule,
         keeper: RollbackKeeper,
         judge: TickJudge,
+        log: TickLogger,
         progress: TickProgress,
         disks: Arc<DiskMonitor>,
     ) -> Self {
@@ -67,14 +73,64 @@ impl TickPipeline {
             spending: CostTracker::default(),
             inspector,
             judge,
-            log: TickLogger::default(),
+            log,
             notes: NotesFile::default(),
             progress,
+            served_requests: BTreeMap::new(),
         }
     }
 
+    /// Runs one tick, and ends it without a result if `interruption` completes first.
+    pub(crate) async fn run_tick_until(
+        &mut self,
+        job: &TickJob,
+        interruption: impl Future<Output = ()>,
+    ) -> Option<CompletedTick> {
+        let (cancel, cancelled) = watch::channel(false);
+        let cancelling = async {
+            job.unless_stopped(interruption).await;
+            cancel.send_replace(true);
+            std::future::pending::<Infallible>().await
+        };
+        let mut cancellable = TickJob { stopped: cancelled, ..job.clone() };
+        let completed = tokio::select! {
+            completed = self.run_tick(&mut cancellable) => completed,
+            never = cancelling => match never {},
+        };
+
+        if completed.is_none() {
+            // A run that has ended its own wrapper stays counted against an update.
+            if job.role == TickRole::Own && (!*job.stopped.borrow() || is_stop_requested(&job.wrapper).await) {
+                self.keeper.cli.end_run().await;
+            }
+            self.progress.end_without_result();
+        }
+        completed
+    }
+
+    /// Records that the job's persona runs no ticks, because it is paused.
+    pub(crate) async fn skip_for_pause(&mut self, job: &TickJob) {
+        self.progress.end_without_result();
+        self.log.append_skipped(job, Unfinished::Paused).await;
+    }
+
+    /// The operator's request that the persona's last tick knew of.
+    pub(crate) fn served_request(&self, persona: &PersonaId) -> Option<u64> {
+        self.served_requests.get(persona).copied().flatten()
+    }
+
+    /// Whether the operator has asked for a tick since this wrapper last ran the persona.
+    async fn take_request(&mut self, job: &TickJob) -> bool {
+        let asked_ms = orders::read(job).await.tick_asked_ms;
+        self.served_requests.insert(job.persona.clone(), asked_ms).is_some_and(|served| served != asked_ms)
+    }
+
     /// Runs one tick: runs the model if it is due, inspects the node, and judges and publishes the result.
-    pub(crate) async fn run_tick(&mut self, job: &mut TickJob) -> Option<CompletedTick> {
+    async fn run_tick(&mut self, job: &mut TickJob) -> Option<CompletedTick> {
+        if self.served_requests.is_empty() {
+            job.unless_stopped(boot_locks::remove_once(Arc::clone(&job.wrapper))).await?;
+        }
+        job.is_requested = self.take_request(job).await;
         self.apply_repair_state(job).await?;
         job.unless_stopped(self.end_resolved_disk_blocks(&job.wrapper)).await?;
 
@@ -105,6 +161,8 @@ impl TickPipeline {
             TickOutcome::Finished(finished) => finished,
             TickOutcome::Refused => return Some(self.refuse_tick(job).await),
             TickOutcome::Skipped => {
+                let why = if job.role == TickRole::Own { self.schedule.work.skip_reason() } else { Unfinished::Quiet };
+                self.log.append_skipped(job, why).await;
                 self.write_notes(&job.wrapper).await;
                 return Some(CompletedTick::Skipped);
             }
@@ -191,6 +249,7 @@ impl TickPipeline {
     async fn refuse_tick(&mut self, job: &TickJob) -> CompletedTick {
         let verdict = self.judge.judge_refused_tick(job, self.keeper.settings.facts_without_tick()).await;
         let finished = FinishedTick::without_run(TickReport::new(verdict.classification, None));
+        self.log.append(job, &finished, &verdict).await;
         self.publish_verdict(job, &finished, &verdict).await;
         if job.role == TickRole::Own {
             self.update_schedule(job, None, &finished, &verdict).await;
@@ -210,8 +269,7 @@ impl TickPipeline {
     /// Adds the brief and the budget to a job that is due, and runs its model unless its CLI or settings forbid that.
     async fn run_due_job(&mut self, job: &mut TickJob, overview: Option<&NodeOverview>) -> Option<TickOutcome> {
         let outcome = self.run_until_stopped(job, overview).await;
-        // A run that has ended its own wrapper stays counted against an update.
-        if job.role == TickRole::Own && (outcome.is_some() || is_stop_requested(&job.wrapper).await) {
+        if job.role == TickRole::Own && outcome.is_some() {
             self.keeper.cli.end_run().await;
         }
         outcome
@@ -277,7 +335,8 @@ impl TickPipeline {
         let silence =
             SilenceWatch { must_be_prompt, run_dir, startup: start, disks, disk_space: watch::Sender::default() };
         let runaway = RunawayWatch::new(&job.wrapper, Arc::clone(&self.disks));
-        let (spent, last_spent) = watch::channel(RunSpending::default());
+        let (spent, last_spent) = watch::channel((RunSpending::default(), Transcript::default()));
+        let began_at = clock::now();
         let (last_output, output_times) = watch::channel(clock::now());
         let watches = TickWatches {
             retries,
@@ -291,7 +350,8 @@ impl TickPipeline {
         let (finished, ()) =
             tokio::join!(run::run_and_classify(job, watches), self.report_silence(job, startup_changes, output_times));
         let Some(finished) = finished else {
-            let spent = last_spent.borrow().clone();
+            let (spent, transcript) = last_spent.borrow().clone();
+            self.log.append_stopped(job, clock::now().saturating_since(began_at), transcript).await;
             self.schedule.work.charge(self.spending.account_for_interrupted_run(job, spent).await).await;
             self.keeper.settings.after_tick(SettingsEvidence::Unrelated).await;
             return None;

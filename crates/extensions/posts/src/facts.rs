@@ -21,6 +21,8 @@ pub struct SchedulerFacts {
     pub wrapper_started_at: BTreeMap<String, u64>,
     /// When the operator last ran `zeta-bft release` for each persona, in Unix milliseconds.
     pub released_at: BTreeMap<String, u64>,
+    /// When the operator last ran `zeta-bft tick` for each persona, in Unix milliseconds.
+    pub tick_asked_at: BTreeMap<String, u64>,
     /// `None` while the warden does not answer.
     pub committee: Option<WardenHealthReport>,
 }
@@ -63,8 +65,17 @@ pub struct UnrepairableSubject {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseReason {
     Held,
+    /// `zeta-bft pause`, which lets a running tick finish.
+    Draining,
     /// The persona's unit is stopped, disabled, masked, removed, or frozen with `systemctl freeze`.
     Stopped,
     /// systemd has not reported the state of the persona's unit yet, so it is unknown whether the unit is stopped.
     UnitStateUnknown,
+}
+
+impl PauseReason {
+    /// Whether the operator is known to have asked for the pause.
+    pub(crate) const fn is_ordered(self) -> bool {
+        !matches!(self, Self::UnitStateUnknown)
+    }
 }

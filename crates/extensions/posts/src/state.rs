@@ -277,7 +277,7 @@ impl DailyUsage {
     }
 
     /// What a persona has used today, in ticks and questions together.
-    pub(crate) fn persona_usage(&self, name: &str) -> UsageCounts {
+    pub fn persona_usage(&self, name: &str) -> UsageCounts {
         self.personas
             .get(name)
             .into_iter()

@@ -143,9 +143,25 @@ fn keys_read_at_start(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
         Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "page_digest" | "tcp")),
         Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {
             part.retain(|key, _| !matches!(key, "page" | "page_digest"));
+            remove_tick_keys(&mut part);
         }
     }
     part
+}
+
+/// Removes the keys of personas that only wrappers and guard posts read. The NixOS module uses the same list.
+fn remove_tick_keys(file: &mut Table) {
+    let keys: Vec<&str> =
+        serde_json::from_str(include_str!("../../../../deploy/tick-keys.json")).expect("it is a list");
+    let Some(personas) = file.get_mut("personas").and_then(toml::Value::as_table_mut) else { return };
+
+    for persona in personas.iter_mut().filter_map(|(_, persona)| persona.as_table_mut()) {
+        persona.retain(|key, _| !keys.contains(&key));
+    }
+    personas.retain(|_, persona| persona.as_table().is_none_or(|persona| !persona.is_empty()));
+    if personas.is_empty() {
+        file.remove("personas");
+    }
 }
 
 fn runtime_directory(paths: &Paths, daemon: &Daemon) -> PathBuf {

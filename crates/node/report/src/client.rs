@@ -29,5 +29,5 @@ pub async fn fetch_overview(paths: &Paths) -> Option<NodeOverview> {
 pub async fn fetch_ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
     let channel = connect_with_rare_pings(&paths.wrapper_socket(persona)).await.ok()?.channel;
     let mut client = WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-    client.ticks(TicksRequest {}).await.ok().map(tonic::Response::into_inner)
+    client.ticks(TicksRequest::default()).await.ok().map(tonic::Response::into_inner)
 }

@@ -138,7 +138,18 @@ pub(crate) async fn query_sources(
     let systemd_policy = if local_setup.on_systemd { policy } else { None };
     let notes = persona.as_ref().and_then(|persona| WrapperNotes::read(paths, persona)).unwrap_or_default();
 
+    // A missing variable shows as a refused login, a wrong set-up or an unreachable vendor.
+    let may_lack_variable =
+        matches!(assessment.reason, Some(Reason::Auth | Reason::Setup | Reason::NetworkDown | Reason::TickFailed));
+    let environment_fault = match &persona {
+        Some(persona) if may_lack_variable && local_setup.on_systemd => {
+            sources::read_environment_fault(audience, paths, persona).await
+        }
+        _ => None,
+    };
+
     let mut details = SubjectDetails {
+        environment_fault,
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &local_setup, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, systemd_policy)),

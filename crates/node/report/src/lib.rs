@@ -7,6 +7,7 @@
 pub mod client;
 pub mod crash;
 pub mod digest;
+pub mod environment_file;
 pub mod error_watch;
 mod findings;
 mod gather;

@@ -100,6 +100,21 @@ pub(super) async fn read_last_exit(
     Some(with_timeout(limit, sample_unit(&policy.subject(&name)?.unit)).await?.last_exit)
 }
 
+/// The line of a persona's environment file that systemd drops.
+pub(super) async fn read_environment_fault(
+    audience: ReportAudience,
+    paths: &Paths,
+    persona: &PersonaId,
+) -> Option<String> {
+    match audience {
+        ReportAudience::Operator => crate::environment_file::describe_dropped_line(paths, persona),
+        ReportAudience::Page { .. } => {
+            with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_environment(paths, persona)).await
+        }
+        ReportAudience::Brief { .. } => None,
+    }
+}
+
 /// How the subject's run ended. If it runs again, that is its last run that failed.
 pub(super) async fn read_crash(
     audience: ReportAudience,

@@ -45,12 +45,17 @@ impl<'a> Activity<'a> {
     }
 }
 
-/// Builds a tool call from its JSON fields. Of its `input`, only the main argument is kept, such as the command or
-/// path.
+/// Builds a tool call from its JSON fields. Its main argument is the command or path in `input`.
 fn parse_call<'a>(id: &'a Value, tool: &'a Value, input: &'a Value) -> ToolCall<'a> {
     const ARGUMENT_KEYS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
     let argument = ARGUMENT_KEYS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
-    ToolCall { id: json_text(id), tool: json_text(tool), kind: ToolKind::from_tool_name(json_text(tool)), argument }
+    ToolCall {
+        id: json_text(id),
+        tool: json_text(tool),
+        kind: ToolKind::from_tool_name(json_text(tool)),
+        argument,
+        input,
+    }
 }
 
 /// The fields of the JSON event in which a CLI reports its result. One parser serves all CLIs, because their field
@@ -170,7 +175,13 @@ fn codex_activities(event: &Value) -> Vec<Activity<'_>> {
         // Codex gives no cause for a failed edit. The sandbox may have denied the edit, so the call is no evidence that
         // the model can access files.
         "file_change" if end == ToolEnd::Failed => {
-            vec![Activity::ToolCall(ToolCall { id, tool: "file_change", kind: ToolKind::Inconclusive, argument: "" })]
+            vec![Activity::ToolCall(ToolCall {
+                id,
+                tool: "file_change",
+                kind: ToolKind::Inconclusive,
+                argument: "",
+                input: item,
+            })]
         }
         _ => vec![Activity::tool_call(&item["id"], &item["type"], item), Activity::ToolEnded { id, end, output }],
     }

@@ -12,6 +12,7 @@ use super::retries::{Retries, RetryWatch};
 use super::rule_errors::{self, RuleErrors};
 use super::tail::StreamTail;
 use super::tool_use::{FailedCall, ToolUse};
+use super::transcript::Transcript;
 use super::usage::UsageMeter;
 use super::wordings::CANCELLED;
 use super::work::WorkEvidence;
@@ -136,6 +137,29 @@ impl OutputCapture {
     /// The number of tool calls, including failed and denied ones. `None` if the output format omits them.
     pub fn tool_calls(&self) -> Option<u32> {
         self.work.tool_calls()
+    }
+
+    pub fn transcript(&self) -> &Transcript {
+        &self.work.transcript
+    }
+
+    /// What follows `NEEDS HUMAN:` at the start of a line of the final answer, or of a plain command's output.
+    pub fn request_for_human(&self) -> Option<String> {
+        let answer = match self.last_event {
+            Some(_) if self.work.answer_is_final => self.answer().to_owned(),
+            Some(_) => return None,
+            None => format!("{}\n{}", self.stdout.text(), self.answer_or_stdout()),
+        };
+        // Models like to make such a line bold, or an item of a list.
+        let request = answer
+            .lines()
+            .find_map(|line| line.trim_start_matches([' ', '*', '#', '-']).strip_prefix("NEEDS HUMAN:"))?;
+        Some(request.trim_matches([' ', '*']).to_owned())
+    }
+
+    /// Whether the CLI's last event only says that it retries its request.
+    pub const fn is_retrying(&self) -> bool {
+        matches!(self.last_event, Some(CliEvent::Retry(_)))
     }
 
     pub fn tool_use(&self) -> ToolUse {

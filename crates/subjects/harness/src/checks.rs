@@ -125,7 +125,7 @@ fn compile_patterns(keys: &MergedTable<&PersonaFragment>) -> Result<Vec<FaultPat
 
     let compile = |pattern: &PatternFragment| {
         let Located { value, location: place } = list.locate(&pattern.regex);
-        let compiled = regex::RegexBuilder::new(value).case_insensitive(true).size_limit(1 << 20).build();
+        let compiled = regex::RegexBuilder::new(value).case_insensitive(true).size_limit(4 << 20).build();
         let regex = compiled.map_err(|error| {
             let message = error.to_string();
             let cause = message.lines().last().unwrap_or_default().trim_start_matches("error: ");

@@ -54,6 +54,7 @@ fn parse_claude_event(adapter: &CliAdapter, event: &Value) -> Option<CliEvent> {
         ("system", "thinking_tokens") => CliEvent::ThinkingTokens,
         ("system", "api_retry") => CliEvent::Retry(api_error(&match event["error_status"].as_u64() {
             Some(status) => format!("retrying after HTTP {status} ({})", json_text(&event["error"])),
+            None if event["no_response"].is_object() => "retrying, because the request timed out".to_owned(),
             None => "retrying after a connection error".to_owned(),
         })),
         ("assistant", _) if event["error"].is_string() => {

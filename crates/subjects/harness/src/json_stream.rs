@@ -7,13 +7,13 @@
 use serde_json::Value;
 
 /// The most bytes kept of one string.
-const MAX_STRING: usize = 4 * 1024;
+const MAX_STRING: usize = 16 * 1024;
 /// The most bytes kept of one array or object inside the top-level object.
-const MAX_MEMBER: usize = 16 * 1024;
+const MAX_MEMBER: usize = 64 * 1024;
 /// Deepest nesting kept. It is below the recursion limit of `serde_json`.
 const MAX_DEPTH: usize = 32;
 /// The most bytes kept of one top-level object. If it is still larger after its members are truncated, it is dropped.
-const MAX_OBJECT: usize = 128 * 1024;
+const MAX_OBJECT: usize = 256 * 1024;
 
 pub(super) enum StreamItem {
     Object(Value),

@@ -44,6 +44,8 @@ pub(super) struct ToolCall<'a> {
     pub kind: ToolKind,
     /// The command, path or URL. Empty if the call has none.
     pub argument: &'a str,
+    /// All arguments.
+    pub input: &'a serde_json::Value,
 }
 
 impl ToolCall<'_> {

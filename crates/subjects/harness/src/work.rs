@@ -10,9 +10,10 @@ use super::locks;
 use super::open_calls::OpenCalls;
 use super::pattern::Pattern;
 use super::tool_use::{FailedCall, ToolCall, ToolCounter, ToolEnd, ToolFailureKind, ToolKind, ToolUse};
+use super::transcript::Transcript;
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
-const MAX_ANSWER: usize = 4096;
+const MAX_ANSWER: usize = 16 * 1024;
 /// Only this many bytes of a failed tool's output are read.
 const MAX_TOOL_ERROR: usize = 400;
 
@@ -86,6 +87,7 @@ pub(super) struct WorkEvidence {
     result: LastResult,
     /// The lock files that tools complained about.
     pub lock_paths: Vec<String>,
+    pub transcript: Transcript,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +127,7 @@ impl WorkEvidence {
         self.is_streamed = true;
 
         for activity in activities {
+            self.transcript.record(&activity);
             match activity {
                 Activity::Message(text) | Activity::MessagePiece(text) if is_blank(text) && !self.answer_is_final => {}
                 Activity::Message(text) if is_blank(text) => {}
@@ -248,12 +251,13 @@ impl WorkEvidence {
     /// not change the state of the current turn.
     fn record_refusal(&mut self, command: &str, error: &str) {
         let counter = &mut self.tools.counter;
-        counter.record_call(ToolCall {
-            id: "refused",
-            tool: "command_execution",
-            kind: ToolKind::Shell,
-            argument: command,
-        });
+        let input = &serde_json::Value::Null;
+        let call =
+            ToolCall { id: "refused", tool: "command_execution", kind: ToolKind::Shell, argument: command, input };
+        self.transcript.record(&Activity::ToolCall(call));
+        self.transcript.record(&Activity::ToolEnded { id: call.id, end: ToolEnd::Denied, output: error });
+
+        counter.record_call(call);
         if let Some(call) = counter.take_pending("refused") {
             counter.record_failure(call, ToolEnd::Denied, ToolFailureKind::Denied, error);
         }

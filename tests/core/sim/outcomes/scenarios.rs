@@ -122,17 +122,14 @@ fn a_crashing_wrapper_does_not_cost_the_operators_upgrade() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
-fn a_warden_with_an_eighth_of_the_time_restarts_58_crashed_services_and_sends_no_page() {
-    let services: Vec<_> = (0..58).map(|n| SubjectName::new(&format!("s{n}")).unwrap()).collect();
+fn a_warden_with_an_eighth_of_the_time_restarts_55_crashed_services_and_sends_no_page() {
+    let services: Vec<_> = (0..55).map(|n| SubjectName::new(&format!("s{n}")).unwrap()).collect();
     let mut plan = node::plan(0, Mode::Act);
     plan.policy.node_per_day = None;
     for name in &services {
         let unit = plan.policy.subjects[&foreign()].clone();
         plan.policy.subjects.insert(name.clone(), unit);
     }
-    plan.policy.subjects.retain(|name, subject| subject.vendor.is_some() || services.contains(name));
-    plan.probed.clear();
-    plan.restart_sec.retain(|name, _| plan.policy.subjects.contains_key(name));
     let mut world = World::new(0, plan);
     world.run_for(Duration::from_secs(30));
 

@@ -120,7 +120,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("kernel/steps.rs", "acting.intent <= ⟦synced⟧", Becomes("u64::MAX")),
     m("kernel/outcomes.rs", "if ⟦record > self.journal.synced_seq⟧ {", Becomes("false")),
     m("kernel/steps.rs", "let unit = ⟦state⟧.ok_or(Refusal::UnitUnseen)", Becomes("state.or(subject.unit)")),
-    m("kernel/steps.rs", "else if ⟦self.hold_on(&subject.name).is_some()⟧ {", Becomes("false")),
+    m("kernel/steps.rs", "else if ⟦self.is_held(subject)⟧ {", Becomes("false")),
     m("kernel/steps.rs", "else if ⟦unit.incarnation != acting.incarnation⟧ {", Becomes("false")),
     m("kernel/steps.rs", "else if ⟦unit.job_pending && !is_hung_start⟧ {", Becomes("false")),
     m("kernel/steps.rs", "else if ⟦!still_shows_fault⟧ ||", Becomes("false")),

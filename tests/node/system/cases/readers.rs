@@ -162,7 +162,7 @@ fn every_reader_gives_the_same_verdict(stage: &'static Stage) -> Result<(), Unav
     node.ask(&["touch", "/run/crash"]);
     await_paged_outages(&node, 2);
     node.sh("rm /run/crash && systemctl start worker").expect_ok();
-    await_headline(&node, "worker works now, but its page is still open");
+    await_headline(&node, "worker works now, but its alert is not yet resolved");
     await_verdict(&node, "worker", "degraded", "ok");
     assert_eq!(node.quorum().view["only_warnings"], true);
     assert!(node.ask(&["sh", "-c", "zeta-bft quorum worker --json || true"]).contains(r#""status":"degraded""#));

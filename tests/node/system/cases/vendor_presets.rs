@@ -91,8 +91,13 @@ fn only_root_and_the_personas_user_see_its_ticks(node: &Node) {
     }
     poll("vera is refused", || explain("zeta-vera").contains("Only root and the persona's user"));
 
-    let log = "/var/lib/zeta/otto/.local/state/zeta-bft-last-ticks/otto/otto.json";
-    assert_eq!(node.ask(&["stat", "--format=%U %a", log]).trim(), "zeta-otto 600");
+    let log = "/var/lib/zeta/otto/.local/state/zeta-bft-last-ticks/otto/otto.list";
+    assert_eq!(node.ask(&["stat", "--format=%U %a", log]).trim(), "zeta-otto 700");
+    assert!(node.exec_as("zeta-otto", &["zeta-bft", "ticks", "otto", "last"]).out.contains("Answer:"));
+    for command in [["ticks", "otto"], ["pause", "vera"], ["tick", "vera"]] {
+        let refused = node.exec_as("zeta-vera", &["sh", "-c", &format!("zeta-bft {} 2>&1", command.join(" "))]);
+        assert!(refused.out.contains("hint: run it with sudo"), "{}", refused.out);
+    }
 }
 
 fn a_damaged_cli_is_rolled_back(node: &Node) {

@@ -191,7 +191,7 @@ impl Served {
 
 async fn call(channel: &Channel) -> Result<u64, Status> {
     let mut client = WrapperServiceClient::new(channel.clone());
-    client.ticks(v1::TicksRequest {}).await.map(|answer| answer.into_inner().begun)
+    client.ticks(v1::TicksRequest::default()).await.map(|answer| answer.into_inner().begun)
 }
 
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {

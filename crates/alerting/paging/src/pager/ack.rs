@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_alerter::ListedProblem;
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_status::person::user_name;
 use zeta_bft_status::problems::{Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
@@ -100,8 +100,7 @@ impl AcknowledgedPage {
         let until = rfc3339_s(ack.until_ms / 1000);
         let reason =
             ack.reason.as_ref().map(|reason| format!(": {}", untrusted::safe_line(reason))).unwrap_or_default();
-        let text =
-            format!("the page about {name} is acknowledged by {} until {until}{reason}", HoldOwner::decode(ack.uid));
+        let text = format!("the page about {name} is acknowledged by {} until {until}{reason}", user_name(ack.uid));
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
         let problem = Problem::new(Cause::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));

@@ -2,6 +2,7 @@
 //! or failing ticks.
 
 use super::{Problem, Severity, SurveyedNode, disk, ticks};
+use crate::advice::read_call_advice;
 use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -19,7 +20,6 @@ use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
 
 const NO_ACTION: &str = "No action is needed.";
-const RUN_THE_CALL: &str = "Run that call as the persona's user, and fix what it reports.";
 
 /// The problems that the personas' wrappers report in their notes.
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
@@ -82,9 +82,11 @@ fn stall_problem(name: &PersonaId, stall: Stall, notes: &WrapperNotes) -> Proble
     let cause = notes.stall_cause.as_ref().map(|cause| format!("; {cause}")).unwrap_or_default();
     let error = notes.stall_cause.as_ref().and_then(|cause| cause.failed_call.clone());
     let next_step = match error {
-        Some(_) => format!("{RUN_THE_CALL} If that failure is normal, give it work."),
+        Some(_) => format!("{} If that failure is normal, give it work.", read_call_advice(name.as_str())),
         None => {
-            "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.".to_owned()
+            format!(
+                "Read its answers with `zeta-bft ticks {name}`. Give it work, or change its prompt and run `zeta-bft apply`."
+            )
         }
     };
     Problem {
@@ -160,7 +162,7 @@ fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
         )
     } else {
         let text = format!("{name} answers, but none of its tool calls succeeds");
-        (text, RUN_THE_CALL.to_owned())
+        (text, read_call_advice(name.as_str()))
     };
 
     let problem = Problem::new(Cause::Stalled, Severity::Warning, text, next_step).with_start(Some(calls.since_ms));

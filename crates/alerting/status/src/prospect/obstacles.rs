@@ -27,6 +27,9 @@ pub(super) fn obstacle_prospect(context: SubjectContext<'_>, obstacle: &RepairOb
             RepairProspect::from_repair_text("no repair, because this node is in observe mode")
         }
         RepairObstacle::FleetHold => RepairProspect::from_repair_text("no repair, because the fleet is on hold"),
+        RepairObstacle::Hold if context.subject.held_by.is_none() => {
+            RepairProspect::from_repair_text("no repair while it is paused")
+        }
         RepairObstacle::Hold | RepairObstacle::Journal | RepairObstacle::LeftDown { cause: None, .. } => {
             ladder::state_prospect(context)
         }

@@ -16,6 +16,8 @@ pub struct SubjectDetails {
     pub login_advice: Option<&'static str>,
     /// The shell command that logs the persona's CLI in. It comes from the configuration.
     pub login_command: Option<String>,
+    /// A line of the persona's environment file that systemd drops.
+    pub environment_fault: Option<String>,
     /// The advice for the damaged settings in `notes`.
     pub settings_advice: Option<String>,
     /// How the unit ended, according to its service manager.

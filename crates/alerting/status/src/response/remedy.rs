@@ -2,7 +2,7 @@
 
 use super::details::SubjectDetails;
 use super::{AssessedSituation, SubjectSituation};
-use crate::advice::{log_location, missing_unit_advice, systemctl_phrase};
+use crate::advice::{log_location, missing_unit_advice, read_call_advice, systemctl_phrase};
 use crate::health::{FirstTick, Health};
 use crate::site::{LocalSetup, unmask_command};
 use zeta_bft_causes::Cause;
@@ -19,6 +19,10 @@ pub(super) fn remedy_text(assessed: AssessedSituation<'_>) -> Option<String> {
         assessed;
     if assessment.health != Health::Ok && assessment.first_tick == Some(FirstTick::Running) {
         return None;
+    }
+
+    if let Some(fault) = details.environment_fault.as_ref().filter(|_| assessment.health != Health::Ok) {
+        return Some(format!("Correct {fault}. Then {}.", systemctl_phrase("restart", &subject.name, setup)));
     }
 
     let name = &subject.name;
@@ -146,7 +150,7 @@ fn setup_obstacle_advice(obstacle: TickObstacle, persona: &str, setup: &LocalSet
         }
     };
 
-    format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl_phrase("restart", persona, setup))
+    format!("{fix} Ticks are retried; to get one right after the fix, run `zeta-bft tick {persona}`.")
 }
 
 /// Advice for a blocked persona, from the agents' `reason`.
@@ -169,22 +173,19 @@ fn block_reason_advice(assessed: AssessedSituation<'_>, reason: Reason) -> Strin
             format!("If the error is the CLI's own, log in{how}. Or replace its API key{key_location}, then {restart}.")
         }
         Reason::TickTimeout => format!(
-            "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
-            log_location(persona, setup),
+            "See with `zeta-bft ticks {persona} last` whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
             current_platform().setting_name("`tick_limit`", &format!("personas.{persona}.tickLimit"))
         ),
         Reason::TickHollow => format!(
-            "See in {} what the model did last, and change its task or prompt. Ticks are retried. {NO_RESTART}",
-            log_location(persona, setup)
+            "See what the model did with `zeta-bft ticks {persona} last`, and change its task or prompt. Ticks are retried. {NO_RESTART}"
         ),
         Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
         Reason::VendorDown | Reason::VendorSilent => {
             format!("Ticks are retried. Check the vendor's status page, or see {}.", log_location(persona, setup))
         }
         Reason::TickFailed => format!(
-            "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. \
-             Ticks are retried less and less often. To get one at once, or if the persona no longer needs its tools, \
-             {restart}."
+            "{} Then run `zeta-bft tick {persona}`. If it no longer needs its tools, {restart}.",
+            read_call_advice(persona)
         ),
         Reason::NetworkDown => format!("{log_advice} {variable_advice}"),
         Reason::DiskFull => {

@@ -96,8 +96,8 @@ fn a_subject_that_crashed_under_the_operators_hold_asks_for_no_person() {
         example.listed()
     };
 
-    let problem = held(HoldOwner::User { uid: 7 }, "upgrade");
-    assert!(problem.text.ends_with(". It is held by uid 7, and is down"), "{}", problem.text);
+    let problem = held(HoldOwner::User { uid: 4_000_007 }, "upgrade");
+    assert!(problem.text.ends_with(". It is held by uid 4000007, and is down"), "{}", problem.text);
     assert_eq!((problem.attention(), problem.shown_severity()), (Attention::IfUnintended, Severity::Warning));
     assert_eq!(problem.severity, Severity::Error, "the JSON keeps its value");
 

@@ -177,7 +177,9 @@ impl RunbookRecord {
     /// The history line, split around its outcome: the headline, and then the episode, the authority and the output.
     pub fn line_parts(&self) -> HistoryLineParts {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
-            (Some(OperatorOrderView { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", safe_quote(reason)),
+            (Some(OperatorOrderView { uid, reason }), ..) => {
+                format!(", ordered by {}: {}", crate::person::user_name(*uid), safe_quote(reason))
+            }
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
             (.., Some(why)) => format!(", because {}", mask_lines(why)),
             _ => String::new(),

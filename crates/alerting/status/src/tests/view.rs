@@ -68,7 +68,7 @@ fn a_hold_shows_its_user_reason_and_expiry() {
     view.subjects[0].held_by = Some(HeldBy::Operator);
     let view = shown(&view);
     assert_eq!(view.status, OverallStatus::Degraded);
-    assert_eq!(view.notes, ["lior is held by uid 0 until 2027-01-15T08:00:00Z: upgrade"]);
+    assert_eq!(view.notes, ["lior is held by root until 2027-01-15T08:00:00Z: upgrade"]);
     assert_eq!(view.subjects[0].held_by.as_deref(), Some("operator"));
     assert_eq!(view.holds[0].until.as_deref(), Some("2027-01-15T08:00:00Z"));
 }

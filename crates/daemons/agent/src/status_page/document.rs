@@ -4,25 +4,28 @@
 //! string.
 
 use super::sources::StatusPageData;
-use super::tick_log::TickHistory;
+use super::tick_log::LatestTick;
 use super::uptime;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_posts::{diagnoses, layout};
+use zeta_bft_published::activity::{self, PersonaActivity};
 use zeta_bft_published::own_text;
+use zeta_bft_published::tick_log::{LoggedTick, TickResult, Unfinished};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
 use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::activity::members;
 use zeta_bft_status::prospect::RepairProspect;
 use zeta_bft_status::response::details::{self, RunDetails, SubjectDetails};
 use zeta_bft_status::response::{SubjectSituation, decide_response};
@@ -76,6 +79,7 @@ pub(super) fn build(data: StatusPageData) -> Value {
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,
+        "personas_ticks": recent_ticks_json(data, post_count > 0),
         "bars": uptime::uptime_bars(&data.paths, &data.policy, view, now_ms),
         "boots": uptime::recent_boots(&data.paths, now_ms),
         "repairs": data.repairs.as_ref().map(|repairs| repair_list(data, repairs)),
@@ -85,6 +89,7 @@ pub(super) fn build(data: StatusPageData) -> Value {
     mask_secrets(&mut document);
     // These are masked already, and a second pass would shorten their lines.
     document["diagnoses"] = diagnosis_list(data).into();
+    document["dir"] = json!(data.paths.dir().map(|dir| dir.to_string_lossy()));
     document
 }
 
@@ -96,17 +101,17 @@ fn summary_tiles(NodeOverview { view, counts, .. }: &NodeOverview) -> Vec<(Strin
 
     let mut tiles = Vec::new();
     if counts.personas > 0 {
-        tiles.push(("Personas ok".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas)));
+        tiles.push(("AI personas working".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas)));
     }
 
     let spare = view.spare_votes();
     tiles.extend([
         (
-            format!("Vendors ({} must agree)", view.threshold),
-            format!("{} of {} live", view.vendors_live, counts.vendors),
+            format!("Vendors watching ({} must agree to repair)", view.threshold),
+            format!("{} of {}", view.vendors_live, counts.vendors),
         ),
-        (if spare < 0 { "Votes missing" } else { "Votes to spare" }.to_owned(), spare.unsigned_abs().to_string()),
-        ("Mode".to_owned(), if view.mode == Mode::Act { "act".to_owned() } else { format!("{} only", view.mode) }),
+        (if spare < 0 { "Vendors missing" } else { "Vendors to spare" }.to_owned(), spare.unsigned_abs().to_string()),
+        ("Repairs".to_owned(), if view.mode == Mode::Act { "on" } else { "off (observe mode)" }.to_owned()),
     ]);
     tiles
 }
@@ -180,11 +185,11 @@ fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     list
 }
 
-fn find_ticks<'a>(data: &'a StatusPageData, subject: &SubjectView) -> Option<&'a TickHistory> {
+fn find_ticks<'a>(data: &'a StatusPageData, subject: &SubjectView) -> Option<&'a LatestTick> {
     data.ticks.iter().find(|(name, _)| name.as_str() == subject.name).map(|(_, ticks)| ticks)
 }
 
-/// A subject's row: its health, its repair state, its ticks, and each agent's verdict. The verdict is null if the agent
+/// A subject's row: its health, its repair state, and each agent's verdict. The verdict is null if the agent
 /// has none, or if the warden says that the agent is not live.
 fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
     let view = &data.overview.view;
@@ -199,7 +204,6 @@ fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
             "cause": verdict.reason.known().filter(|_| reported != Health::Ok).map(wording::reason_text),
         }))
     });
-    let has_process = subject.pid.is_some() || !view.verified;
     json!({
         "name": subject.name,
         "health": assessment.health.as_str(),
@@ -208,38 +212,34 @@ fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
         "state": view.verified.then(|| wording::repair_state_cell(subject)),
         "budget": view.verified.then_some(subject.budget),
         "verdicts": verdicts.collect::<Vec<_>>(),
-        "ticks": find_ticks(data, subject).map(|ticks| tick_timeline_json(data.now, ticks, has_process)),
     })
 }
 
-/// A wrapper's ticks for its lane of the timeline: the finished ones, oldest first, and then the running one.
-fn tick_timeline_json(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Value> {
-    let age_ms = |at| now.saturating_since(at).as_millis() as u64;
-    let finished = |tick: &TickEnd| {
-        let result = match tick.fault {
-            None => Health::Ok,
-            Some(FaultClass::Environment) => Health::Blocked,
-            Some(_) => Health::Failing,
+/// Each persona's recent ticks, newest first and without its own text.
+fn recent_ticks_json(data: &StatusPageData, has_posts: bool) -> Vec<Value> {
+    let row = |tick: &LoggedTick| {
+        let cause = match tick.result() {
+            TickResult::Ok => None,
+            TickResult::Failed => Reason::from_word(&tick.reason).map(wording::reason_text),
+            TickResult::Skipped | TickResult::Stopped => Unfinished::from_word(&tick.reason).map(Unfinished::text),
         };
-        let cause = match (tick.reason, tick.exit_code) {
-            (Reason::TickFailed, Some(code)) => format!("exit status {code}"),
-            (reason, _) => wording::reason_text(reason).to_owned(),
-        };
+        let LoggedTick { ended_ms, duration_ms, tool_calls, tokens, cost_usd, .. } = tick;
         json!({
-            "number": tick.number,
-            "age_ms": age_ms(tick.began_at),
-            "duration_ms": u64::try_from(tick.duration.as_millis()).unwrap_or(u64::MAX),
-            "result": result.as_str(),
-            "cause": tick.fault.map(|_| cause),
+            "result": tick.result(), "cause": cause, "ended_ms": ended_ms, "duration_ms": duration_ms,
+            "tool_calls": tool_calls, "tokens": tokens, "cost_usd": cost_usd,
         })
     };
-    let running = |at| json!({ "number": 0, "age_ms": age_ms(at), "duration_ms": age_ms(at), "result": "running", "cause": null });
+    let running_ms = |persona: &PersonaId| {
+        let view = &data.overview.view;
+        let subject = view.subjects.iter().find(|subject| subject.name == persona.as_str() && subject.pid.is_some())?;
+        u64::try_from(data.now.saturating_since(find_ticks(data, subject)?.running_since?).as_millis()).ok()
+    };
 
-    let mut lane: Vec<_> = ticks.finished.iter().map(finished).collect();
-    if has_process {
-        lane.extend(ticks.running_since.map(running));
-    }
-    lane
+    let table = |(persona, activity): (PersonaId, PersonaActivity)| {
+        let ticks: Vec<_> = activity.recent_ticks.iter().rev().map(row).collect();
+        json!({ "persona": persona.as_str(), "running_ms": running_ms(&persona), "ticks": ticks })
+    };
+    activity::read_all(&data.paths, members(&data.policy), has_posts).into_iter().map(table).collect()
 }
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.

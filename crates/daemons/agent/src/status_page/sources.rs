@@ -1,7 +1,7 @@
 //! Collects the data for the status page from the warden, this agent and the fleet process. Every request has a time
 //! limit.
 
-use super::tick_log::TickHistory;
+use super::tick_log::LatestTick;
 use super::{AgentInspector, Settings, TickLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(super) struct StatusPageData {
     pub(super) overview: NodeOverview,
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
-    pub(super) ticks: BTreeMap<SubjectName, TickHistory>,
+    pub(super) ticks: BTreeMap<SubjectName, LatestTick>,
     /// For each k3s subject, what this agent has seen change since it was last stable.
     pub(super) changes: BTreeMap<String, ChangeSummary>,
     /// The fleet's status as JSON, fetched from the fleet process. `None` if this node is not in a fleet.

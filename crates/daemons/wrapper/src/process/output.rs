@@ -23,7 +23,7 @@ pub(crate) struct OutputLog {
 }
 
 /// Reads a stream into `capture`. With a `log`, also forwards the stream's first [`MAX_FORWARDED_BYTES`] and its last
-/// bytes. `last_output` gets the time of each read.
+/// bytes. `last_output` gets the time of each read, unless the CLI only says that it retries.
 pub(crate) async fn capture_stream(
     mut pipe: impl AsyncRead + Unpin,
     stream: StandardStream,
@@ -41,10 +41,12 @@ pub(crate) async fn capture_stream(
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         let bytes = &chunk[..read];
         total += read as u64;
-        last_output.send_replace(clock::now());
         match stream {
             StandardStream::Stdout => capture().push_stdout(bytes),
             StandardStream::Stderr => capture().push_stderr(bytes),
+        }
+        if !capture().is_retrying() {
+            last_output.send_replace(clock::now());
         }
 
         if total <= MAX_FORWARDED_BYTES

@@ -11,7 +11,7 @@ use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::users::{self, Users};
 use zeta_bft_published::persona_days::{self, BriefAnswer, PersonaDays, TickCounts};
-use zeta_bft_published::tick_log::LoggedTick;
+use zeta_bft_published::tick_log::{LoggedTick, TickResult};
 
 /// Publishes what an earlier run of this wrapper has stored.
 pub(crate) fn publish_stored(wrapper: &WrapperConfig) {
@@ -22,10 +22,11 @@ pub(crate) fn publish_stored(wrapper: &WrapperConfig) {
 }
 
 /// Adds a finished tick to its persona's counts for the day, and publishes and stores them. This blocks on the disk.
-pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
+pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick) -> io::Result<()> {
+    let is_good = tick.result() == TickResult::Ok;
     let counts = TickCounts {
         good: is_good.into(),
-        failed: (!is_good).into(),
+        failed: (tick.result() == TickResult::Failed).into(),
         tokens: tick.tokens.unwrap_or(0),
         cost_micros: tick.cost_usd.map_or(0, usd_to_micros),
     };

@@ -7,6 +7,7 @@ use crate::run::FinishedTick;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
@@ -29,6 +30,8 @@ pub(crate) struct TickProgress {
     pub metrics: WrapperMetrics,
     /// The persona, and those who may read its error line.
     error_readers: Arc<(PersonaId, OwnTextReaders)>,
+    /// Tells the tick loop to read root's orders again.
+    pub wakes: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +54,7 @@ impl TickProgress {
     ) -> Self {
         let state = TickState { interval, ..TickState::default() };
         let reported = Arc::new(Mutex::new(ReportedState { state, ..ReportedState::default() }));
-        Self { reported, metrics, error_readers: Arc::new((persona, readers)) }
+        Self { reported, metrics, error_readers: Arc::new((persona, readers)), wakes: watch::Sender::new(()) }
     }
 
     fn lock_state(&self) -> std::sync::MutexGuard<'_, ReportedState> {
@@ -202,6 +205,10 @@ impl WrapperService for TickProgress {
     }
 
     async fn ticks(&self, request: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
+        if request.get_ref().reread_orders {
+            self.wakes.send_replace(());
+        }
+
         let reported = self.lock_state();
         let mut error_line = reported.error_line.clone();
         let (persona, readers) = &*self.error_readers;

@@ -1,7 +1,7 @@
 //! Keeps runs of a CLI from filling the disk with session logs.
 //!
 //! A file is removed only if its name holds the id of the session that the run started, or the random name of a
-//! question's directory, and if the file is not older than the run.
+//! question's directory, or is that of the CLI's temporary files, and if the file is not older than the run.
 
 use super::brief;
 use crate::job::TickJob;
@@ -56,9 +56,6 @@ pub(crate) async fn run_tick(
     if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
         run = run_once(command.clone()).await?;
-    } else if cli.adapter().sessions.flag_leaves_no_files {
-        // The flags have kept the CLI from storing a session. Skip the search for its files, which can be slow.
-        return Some(run);
     }
 
     if !keeps_sessions {

@@ -67,7 +67,9 @@ impl QuietState {
     pub(crate) fn is_run_due(&mut self, job: &TickJob, overview: Option<&NodeOverview>) -> bool {
         let Some(interval) = job.reporting.quiet_interval else { return true };
         let schedule = self.schedules.entry(job.persona.clone()).or_default();
-        schedule.is_due(clock::now(), interval, &ProblemSet::from_overview(overview)) || job.needs_result
+        schedule.is_due(clock::now(), interval, &ProblemSet::from_overview(overview))
+            || job.needs_result
+            || job.is_requested
     }
 
     pub(crate) fn has_failed_question(&self) -> bool {

@@ -17,7 +17,8 @@ use zeta_bft_harness::daily::{DayCount, UsageCounts, today_utc};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::wrapper_notes::{IdleReason, Stall, WrapperNotes};
+use zeta_bft_published::tick_log::Unfinished;
+use zeta_bft_published::wrapper_notes::{DailyUse, IdleReason, Stall, WrapperNotes};
 use zeta_bft_status::problems::disk;
 use zeta_bft_untrusted as untrusted;
 
@@ -103,9 +104,9 @@ impl WorkTracker {
         }
     }
 
-    /// Returns whether this tick should run the model: no daily limit is reached, and there is work. If so, counts it
+    /// Returns whether this tick should run the model: no daily limit is reached, and there is work or the operator has asked for it. If so, counts it
     /// towards the daily limit. `None` if the wrapper is stopped first.
-    pub(crate) async fn admit_tick(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
+    pub(crate) async fn admit_tick(&mut self, runner: &CommandRunner<'_>, is_requested: bool) -> Option<bool> {
         self.is_quiet = false;
         let today = today_utc();
         if self.state.day != today {
@@ -117,7 +118,7 @@ impl WorkTracker {
         let must_retry = std::mem::take(&mut self.must_retry) && self.settings.limits.unmeasured.is_none();
         let idle = if !must_retry && used.reaches_any_limit(self.settings.limits, 1) {
             Some(IdleReason::DailyLimit)
-        } else if self.has_work(runner).await? {
+        } else if is_requested || self.has_work(runner).await? {
             None
         } else {
             Some(IdleReason::NoWork)
@@ -141,6 +142,15 @@ impl WorkTracker {
         }
         self.save().await;
         Some(runs_model)
+    }
+
+    /// Why the last tick was skipped.
+    pub(crate) const fn skip_reason(&self) -> Unfinished {
+        match self.idle {
+            Some(IdleReason::NoWork) => Unfinished::NoWork,
+            Some(IdleReason::DailyLimit) => Unfinished::DailyLimit,
+            None => Unfinished::Quiet,
+        }
     }
 
     /// What the persona's ticks and questions together have used today.
@@ -287,7 +297,14 @@ impl WorkTracker {
     /// The part of `notes.json` that is about work, limits and stalls.
     pub fn notes(&self) -> WrapperNotes {
         let is_repeating = self.answer.ticks >= MIN_REPEATED_ANSWERS && self.settings.progress.is_none();
+        let UsageCounts { ticks, cost_micros, tokens } = self.used_today();
         WrapperNotes {
+            used: self.settings.limits.has_any_limit().then(|| DailyUse {
+                day: today_utc(),
+                ticks,
+                tokens,
+                cost_micros,
+            }),
             stall: self.stall(),
             idle: self.idle,
             is_at_cost_limit: self.cost_left_micros() == Some(0),

@@ -20,7 +20,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;
@@ -140,34 +140,20 @@ async fn run_accepted_tick(
     let workspace = host.workspace(instance)?;
     let persona = &job.persona;
 
-    let (cancel, cancelled) = watch::channel(false);
-    let cancelling = async {
-        if job.unless_stopped(job.relay.closed()).await.is_some() {
-            tracing::warn!(%persona, instance, "the post closed the call; ending its tick");
-        }
-        cancel.send_replace(true);
-        std::future::pending().await
+    let closed = async {
+        job.relay.closed().await;
+        tracing::warn!(%persona, instance, "the post closed the call; ending its tick");
     };
-    let running = async {
-        match prepare_workspace(host, tick, workspace.clone()).await {
-            Ok(()) => pipeline.run_tick(&mut TickJob { stopped: cancelled, ..job.clone() }).await,
-            Err(error) => Some(pipeline.fail_without_run(job, workspace_failure_report(&workspace, &error)).await),
-        }
+    let completed = match job.unless_stopped(prepare_workspace(host, tick, workspace.clone())).await? {
+        Ok(()) => pipeline.run_tick_until(job, closed).await?,
+        Err(error) => pipeline.fail_without_run(job, workspace_failure_report(&workspace, &error)).await,
     };
 
-    let outcome = tokio::select! {
-        outcome = running => outcome,
-        never = cancelling => never,
-    };
-    let (finished, verdict) = match outcome {
-        Some(CompletedTick::Judged(finished, verdict)) => (finished, verdict),
-        Some(CompletedTick::Skipped) => {
+    let (finished, verdict) = match completed {
+        CompletedTick::Judged(finished, verdict) => (finished, verdict),
+        CompletedTick::Skipped => {
             let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
             return Some((result, TickPace { was_skipped: true, ..TickPace::default() }));
-        }
-        None => {
-            pipeline.progress.end_without_result();
-            return None;
         }
     };
     if job.role != TickRole::Own {

@@ -11,6 +11,7 @@ mod preflight;
 mod prepared;
 
 pub use model::ModelClient;
+use zeta_bft_published::pause::TickOrders;
 
 use crate::schedule::allowance::DailyAllowance;
 use crate::{WrapperConfig, WrapperMetrics};
@@ -90,6 +91,9 @@ impl ModelAsker {
 
         let persona = &self.wrapper.persona;
         let subject = question.subject();
+        if TickOrders::read(&self.wrapper.paths, persona.as_str()).pause.is_some() {
+            return Outcome::Failure(format!("{persona} is paused"));
+        }
         if !self.allowance.admit_question().await {
             tracing::info!(%persona, subject, "skipping a question: the daily limit is reached");
             return Outcome::OverLimit(true);

@@ -21,6 +21,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_published::pause::TickOrders;
 use zeta_bft_status::health::{FirstTick, Health, HealthAssessment};
 
 /// How long the post's main loop waits for one answer from the warden or from systemd.
@@ -156,7 +157,11 @@ impl<B: Backend> FactsObserver<B> {
                     Some(_) => None,
                 }
             };
-            if let Some(pause) = pause {
+            let orders = TickOrders::read(paths, name);
+            let ordered = orders
+                .pause
+                .map(|pause| if pause.ends_running_tick { PauseReason::Held } else { PauseReason::Draining });
+            if let Some(pause) = pause.filter(|pause| pause.is_ordered()).or(ordered).or(pause) {
                 facts.paused.insert(name.clone(), pause);
             }
             if reading == Some(UnitReading::Running) {
@@ -167,7 +172,8 @@ impl<B: Backend> FactsObserver<B> {
                 let uptime = clock::now().saturating_since(active_since);
                 facts.wrapper_started_at.insert(name.clone(), facts.now_ms.saturating_sub(millis(uptime)));
             }
-            if let Some(released_at) = holds::released_at(paths, name) {
+            facts.tick_asked_at.extend(orders.tick_asked_ms.map(|at| (name.clone(), at)));
+            if let Some(released_at) = holds::released_at(paths, name).max(orders.tick_asked_ms) {
                 facts.released_at.insert(name.clone(), released_at);
             }
         }

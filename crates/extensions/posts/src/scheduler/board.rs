@@ -110,8 +110,7 @@ impl Scheduler<'_> {
                 Some(seat) => !matches!(seat.choice, Err(TickBlocker::DailyLimit)),
                 None => entry.cooldowns.iter().any(|cooldown| cooldown.until > self.facts.now_ms),
             };
-            let is_paused =
-                matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped));
+            let is_paused = self.pause_reason(state, &persona.name).is_some_and(PauseReason::is_ordered);
             if !gets_ticks || is_paused {
                 return None;
             }
@@ -149,7 +148,8 @@ impl Scheduler<'_> {
         let away = entry.away.as_ref();
 
         let unstaffed = |blocker: &TickBlocker| {
-            let post_state = if *blocker == TickBlocker::Paused(PauseReason::Held) { "held" } else { "unstaffed" };
+            let is_held = matches!(blocker, TickBlocker::Paused(PauseReason::Held | PauseReason::Draining));
+            let post_state = if is_held { "held" } else { "unstaffed" };
             let row = PostRow::without_persona(seat.post, post_state, &self.explain_blocker(state, persona, blocker));
             PostRow { persona: Some(persona.name.clone()), ..row }
         };
@@ -235,6 +235,7 @@ impl Scheduler<'_> {
         let name = &persona.name;
         match blocker {
             TickBlocker::Paused(PauseReason::Held) => format!("{name} is held by the operator"),
+            TickBlocker::Paused(PauseReason::Draining) => format!("{name} is paused by the operator"),
             TickBlocker::Paused(PauseReason::Stopped) => format!("the unit of {name} is stopped or disabled"),
             TickBlocker::Paused(PauseReason::UnitStateUnknown) => {
                 format!("the state of {name}'s unit is not known yet")

@@ -48,7 +48,12 @@ pub(super) enum TickBlocker {
 impl TickBlocker {
     /// Whether a spare persona should take over the post while the post's usual persona is blocked.
     pub(crate) fn lets_reserve_take_post(&self) -> bool {
-        matches!(self, Self::Paused(PauseReason::Held | PauseReason::Stopped) | Self::DailyLimit | Self::NoVendor)
+        matches!(
+            self,
+            Self::Paused(PauseReason::Held | PauseReason::Draining | PauseReason::Stopped)
+                | Self::DailyLimit
+                | Self::NoVendor
+        )
     }
 }
 
@@ -132,7 +137,7 @@ impl<'a> Scheduler<'a> {
         placement: &Placement,
     ) -> Option<FailoverCause> {
         let member = &placement.member;
-        if matches!(self.pause_reason(state, member), Some(PauseReason::Held | PauseReason::Stopped)) {
+        if self.pause_reason(state, member).is_some_and(PauseReason::is_ordered) {
             return Some(FailoverCause::MemberPaused);
         }
         let mut shares = state.usage.vendor_allowances(self.plan, &persona.name, placement);

@@ -89,7 +89,7 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Lets ticks be retried at once after the operator releases a persona or its wrapper restarts. This ends the
+    /// Lets ticks be retried at once after the operator releases a persona or asks for a tick, or its wrapper restarts. This ends the
     /// persona's earlier cool-downs, and those that keep other personas from using its wrapper.
     fn apply_releases_and_restarts(&self, state: &mut PostsState) {
         let SchedulerFacts { now_ms: now, wrapper_started_at: started, released_at: released, .. } = self.facts;
@@ -99,6 +99,10 @@ impl Scheduler<'_> {
         let last_release_or_start = |name: &str| past(released, name).max(past(started, name));
 
         for (name, entry) in &mut state.personas {
+            if past(&self.facts.tick_asked_at, name) > Some(entry.last_started) {
+                entry.due = entry.due.min(*now);
+            }
+
             let mut ended_cooldown = false;
             for cooldown in &mut entry.cooldowns {
                 // A restart does not end a `Broken` or `Unreachable` cool-down. Otherwise a crash-looping wrapper would
@@ -142,7 +146,7 @@ impl Scheduler<'_> {
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
             // A cool-down makes the scheduler avoid the broken wrapper for a while. Do not start one if the operator
             // has held, stopped or frozen the wrapper's unit, because they may be working on it.
-            if matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped)) {
+            if self.pause_reason(state, &persona.name).is_some_and(PauseReason::is_ordered) {
                 continue;
             }
             let Some(own_placement) = persona.placements.iter().find(|placement| placement.own) else { continue };

@@ -90,7 +90,8 @@ fn drill_mode_lifts_only_the_selected_repair_limits() {
 #[test]
 fn unwritten_timeouts_yield_to_written_ones_as_far_as_needed() {
     let ms = Duration::from_millis;
-    let cases: [(&str, &dyn Fn(&mut Timing)); 8] = [
+    type Change<'a> = &'a dyn Fn(&mut Timing);
+    let cases: [(&str, Change); 8] = [
         ("", &|_| {}),
         ("heartbeat = '250ms'", &|t| t.heartbeat = ms(250)),
         ("hang.patience = '600ms'", &|t| [t.hang.patience, t.ping] = [600, 300].map(ms)),

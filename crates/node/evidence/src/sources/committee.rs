@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::tick_log::TickLog;
+use zeta_bft_published::tick_log::{LoggedTick, TickLog, TickResult};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::response::LineLabel;
@@ -81,10 +81,10 @@ impl CommitteeFindings {
 pub(crate) async fn cli_errors(paths: Paths, persona: PersonaId, uid: Option<u32>) -> SourceLines {
     limit::read_on_thread(&format!("ticks of {persona}"), move || {
         let log = TickLog::locate(&paths, &persona, uid, &persona).ok_or("the persona has no home directory")?;
-        let mut ticks = log.read();
-        ticks.sort_by_key(|tick| std::cmp::Reverse(tick.ended_ms));
+        let ticks = log.read().map_err(|error| error.to_string())?;
+        let judged = ticks.filter(|tick| matches!(tick.result(), TickResult::Ok | TickResult::Failed));
 
-        let lines = ticks.into_iter().map(|tick| {
+        let lines = judged.take(5).map(LoggedTick::sanitised).map(|tick| {
             let ended = rfc3339_s(tick.ended_ms / 1000);
             let error = tick.error_line.map(|line| format!(": {line}")).unwrap_or_default();
             format!("{ended} tick ended after {} ms ({}){error}", tick.duration_ms, tick.reason)

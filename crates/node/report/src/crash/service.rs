@@ -5,12 +5,14 @@
 
 use super::workloads::{self, WorkloadQuery};
 use super::{CrashDetails, RunQuery};
-use serde::Deserialize;
+use crate::environment_file::describe_dropped_line;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::socket::{LineError, connect_and_send, read_line, write_line};
 
@@ -19,6 +21,12 @@ use zeta_bft_host::socket::{LineError, connect_and_send, read_line, write_line};
 enum CrashRequest {
     Unit(RunQuery),
     Workloads(WorkloadQuery),
+    Environment(EnvironmentQuery),
+}
+
+#[derive(Serialize, Deserialize)]
+struct EnvironmentQuery {
+    environment_of: String,
 }
 
 fn socket_path(paths: &Paths) -> PathBuf {
@@ -33,6 +41,10 @@ pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(
         Some(CrashRequest::Workloads(query)) => {
             write_line(&mut stream, &workloads::last_errors_for_page(settings, &query)).await
         }
+        Some(CrashRequest::Environment(query)) => {
+            let persona = settings.personas.keys().find(|persona| persona.as_str() == query.environment_of);
+            write_line(&mut stream, &persona.and_then(|persona| describe_dropped_line(&settings.paths, persona))).await
+        }
         None => Ok(()),
     }
 }
@@ -41,6 +53,13 @@ pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(
 pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<CrashDetails> {
     let mut stream = connect_and_send(&socket_path(paths), run).await.ok()?;
     read_line::<Option<CrashDetails>, _>(&mut stream).await.ok()??
+}
+
+/// The line of the persona's environment file that systemd drops, if there is one and the reader answers.
+pub(crate) async fn ask_about_environment(paths: &Paths, persona: &PersonaId) -> Option<String> {
+    let query = EnvironmentQuery { environment_of: persona.to_string() };
+    let mut stream = connect_and_send(&socket_path(paths), &query).await.ok()?;
+    read_line::<Option<String>, _>(&mut stream).await.ok()??
 }
 
 /// The last error of each workload. `None` if the reader does not answer.

@@ -110,8 +110,10 @@ impl DailyDigest {
 
         let text = match (problem.cause, &problem.subject) {
             // The subject's own line has its downtime.
-            (Cause::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
-            (Cause::Hold | Cause::Acknowledged, _) => untrusted::break_links(&untrusted::safe_line(&problem.text)),
+            (Cause::Recovering, Some(name)) => format!("{name} works now, but its alert is not yet resolved"),
+            (Cause::Hold | Cause::Paused | Cause::Acknowledged, _) => {
+                untrusted::break_links(&untrusted::safe_line(&problem.text))
+            }
             _ => untrusted::safe_line(&problem.text),
         };
         let label = if problem.cause == Cause::Acknowledged { "Acknowledged" } else { "Open" };

@@ -41,7 +41,7 @@ fn me() -> PeerProcess {
 async fn asked(path: &Path) -> u64 {
     let connection = connect(path).await.unwrap();
     let mut client = v1::wrapper_service_client::WrapperServiceClient::new(connection.channel);
-    client.ticks(v1::TicksRequest {}).await.unwrap().into_inner().begun
+    client.ticks(v1::TicksRequest::default()).await.unwrap().into_inner().begun
 }
 
 #[tokio::test]
@@ -105,11 +105,11 @@ async fn a_connection_does_not_reconnect_to_a_new_server() {
     let server = serve(&path, 0o600, [], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
     let connection = connect(&path).await.unwrap();
     let mut client = v1::wrapper_service_client::WrapperServiceClient::new(connection.channel);
-    client.ticks(v1::TicksRequest {}).await.unwrap();
+    client.ticks(v1::TicksRequest::default()).await.unwrap();
     server.stop().await;
     let server = serve(&path, 0o600, [], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
-    assert!(client.ticks(v1::TicksRequest {}).await.is_err(), "it must not silently reconnect");
-    assert!(client.ticks(v1::TicksRequest {}).await.is_err());
+    assert!(client.ticks(v1::TicksRequest::default()).await.is_err(), "it must not silently reconnect");
+    assert!(client.ticks(v1::TicksRequest::default()).await.is_err());
     server.stop().await;
 }
 

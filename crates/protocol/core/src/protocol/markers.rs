@@ -120,15 +120,6 @@ impl HoldOwner {
     }
 }
 
-impl std::fmt::Display for HoldOwner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::User { uid } => write!(f, "uid {uid}"),
-            Self::Fleet => f.write_str("the fleet"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

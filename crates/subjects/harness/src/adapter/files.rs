@@ -76,8 +76,6 @@ pub struct SessionHandling {
     pub required_args: &'static [&'static str],
     /// The flag that stops it from storing a session.
     pub no_storage_flag: Option<&'static str>,
-    /// Whether a run with `no_storage_flag` leaves no file, so that no search is needed.
-    pub flag_leaves_no_files: bool,
     pub id_policy: SessionIdPolicy,
 }
 

@@ -122,14 +122,13 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
             SessionStorage {
                 variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
                 default_dir: "/tmp",
-                session_patterns: &["claude-*/*/{id}"],
+                session_patterns: &["claude-*/*/{id}", "claude-*/fswatch-probe-*"],
                 project_patterns: &["claude-*/*{dir}"],
             },
         ],
         short_flags: &['c', 'r'],
         required_args: &["--print", "-p"],
         no_storage_flag: Some("--no-session-persistence"),
-        flag_leaves_no_files: false,
         id_policy: SessionIdPolicy::WithPlainOutput,
     },
     login: LoginSpec {

@@ -100,14 +100,13 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         storage: &[SessionStorage {
             variables: &["CODEX_HOME"],
             default_dir: ".codex",
-            session_patterns: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
+            session_patterns: &["sessions/*/*/*/rollout-*-{id}.jsonl", ".tmp/plugins-clone-*"],
             project_patterns: &[],
         }],
         // codex resumes with a subcommand. Its `-c` sets an option.
         short_flags: &[],
         required_args: &["exec", "e"],
         no_storage_flag: Some("--ephemeral"),
-        flag_leaves_no_files: true,
         id_policy: SessionIdPolicy::Never,
     },
     login: LoginSpec {

@@ -107,7 +107,6 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         short_flags: &['c', 'r'],
         required_args: &[],
         no_storage_flag: None,
-        flag_leaves_no_files: false,
         id_policy: SessionIdPolicy::WithPlainOutput,
     },
     login: LoginSpec {

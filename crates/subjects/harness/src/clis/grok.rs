@@ -89,7 +89,6 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         short_flags: &['c', 'r', 's'],
         required_args: &[],
         no_storage_flag: None,
-        flag_leaves_no_files: false,
         // grok prints the id only when it succeeds.
         id_policy: SessionIdPolicy::Always,
     },

@@ -17,7 +17,7 @@ fn claudes_open_call_is_the_latest_without_a_result() {
     };
     let result =
         |id: &str| json!({"type": "user", "message": {"content": [{"type": "tool_result", "tool_use_id": id}]}});
-    let too_large = json!({"type": "user", "message": {"content": vec!["x".repeat(4000); 9]}});
+    let too_large = json!({"type": "user", "message": {"content": vec!["x".repeat(4000); 36]}});
 
     for (case, events, expected) in [
         ("open", vec![call("make", "Bash")], Some("Bash make")),

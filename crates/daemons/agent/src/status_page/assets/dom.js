@@ -40,8 +40,40 @@ export function fill(id, ...children) {
 export const showSection = (id, visible) => byId(id).closest("section")?.toggleAttribute("hidden", !visible);
 /** @param {string} health @param {string} word */
 export const state = (health, word = health) => el(`span.state.${health}`, word);
-/** Sets `quoted` commands as code. @param {string} text */
-export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? el("code", part) : part));
+
+/** @type {?string} */
+let nodeDir = null;
+/** Sets the directory of `zeta-bft up`, or null on an installed node. @param {?string} dir */
+export const setNodeDir = (dir) => { nodeDir = dir; };
+/** Sets text as code. A command gets what it needs to work as pasted. @param {string} text */
+export function code(text) {
+  const quotedDir = `'${nodeDir?.replaceAll("'", "'\\''")}'`;
+  return el("code", nodeDir === null
+    ? text.replace(/(^|&& )(?=(zeta-bft|systemctl|journalctl) )/g, "$1sudo ")
+    : text.replace(/^(sudo )?zeta-bft /, () => `zeta-bft --dir ${quotedDir} `));
+}
+
+/** Puts the times in a text into the browser's zone. @param {string} text */
+export const zoned = (text) => text
+  .replace(/\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?(Z| UTC)/g, (time) => localTime(Date.parse(time.replace(" UTC", "Z").replace(" ", "T"))))
+  .replace(/\b(\d\d):(\d\d) UTC/g, (_, hour, minute) => new Date(new Date().setUTCHours(Number(hour), Number(minute)))
+    .toLocaleTimeString([], { timeStyle: "short", hourCycle: "h23" }));
+/** Sets `quoted` commands as code. Only for our own advice: other text keeps its backquotes. @param {string} text */
+export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? code(part) : zoned(part)));
+
+/** On a narrow screen each row becomes a card, and its cells show their labels.
+ * @param {string[]} labels @param {Child[][]} rows @param {Child[]} heads */
+export function tableParts(labels, rows, heads = labels) {
+  /** @param {Child} content @param {number} index */
+  const cell = (content, index) => {
+    const element = el(index ? "td" : "th", content || "–");
+    element.dataset.label = labels[index];
+    return element;
+  };
+  const body = rows.map((row) => el("tr", ...row.map(cell)));
+  return [rows.length > 0 && el("thead", el("tr", ...heads.map((head) => el("th", head)))), el("tbody", ...body)];
+}
+
 /** @param {number} ms */
 export function span(ms) {
   if (ms < 1e3) return `${Math.round(ms)} ms`;

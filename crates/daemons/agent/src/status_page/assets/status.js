@@ -1,13 +1,13 @@
 // Polls status.json and draws it. The document says what is wrong; this script decides only whether the data is stale.
 
-import { byId, el, fill, localTime, prose, showSection, span, state } from "./dom.js";
-import { drawTimeline } from "./timeline.js";
+import { byId, el, fill, localTime, prose, setNodeDir, showSection, span, state, tableParts, zoned } from "./dom.js";
+import { drawTicks, drawTimeline } from "./timeline.js";
 import { chooseFirstRange, drawUptime } from "./uptime.js";
 
 /**
  * @typedef {import("./dom.js").Child} Child
  * @typedef {import("./timeline.js").Repair} Repair
- * @typedef {import("./timeline.js").Tick} Tick
+ * @typedef {import("./timeline.js").PersonaTicks} PersonaTicks
  * @typedef {import("./uptime.js").Bar} Bar
  * @typedef {import("./uptime.js").Boot} Boot
  */
@@ -15,10 +15,9 @@ import { chooseFirstRange, drawUptime } from "./uptime.js";
 /**
  * The document that document.rs builds.
  * @typedef {{health: string, word: string, cause: ?string}} Verdict
- * @typedef {{name: string, health: string, state: ?string, budget: ?number, verdicts: (?Verdict)[], ticks: ?Tick[],
- *   is_off: boolean}} Subject
- * @typedef {{kind: string, tone: string, subject: ?string, text: string, since: ?string, error: ?string, repair: ?string,
- *   next_step: ?string, changes: ?{what: string, way_back: string}, is_off: boolean}} Problem
+ * @typedef {{name: string, health: string, state: ?string, budget: ?number, verdicts: (?Verdict)[], is_off: boolean}} Subject
+ * @typedef {{severity: string, action: string, tone: string, subject: ?string, text: string, since: ?string, error: ?string,
+ *   tried: ?string, repair: ?string, next_step: ?string, changes: ?{what: string, way_back: string}, is_off: boolean}} Problem
  * @typedef {{title: string, lines: string[]}} Diagnosis
  * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
  * @typedef {{node: string, health: string, k3s: ?{health: string}, stale: boolean, mode: ?string, note: ?string}} FleetNode
@@ -29,7 +28,8 @@ import { chooseFirstRange, drawUptime } from "./uptime.js";
  * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, headline: Headline,
  *   fleet_alert: ?string, asides: string[], figures: [string, string][], problems: Problem[], notes: string[],
  *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[], bars: ?Bar[], boots: Boot[],
- *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, diagnoses?: Diagnosis[]}} Status
+ *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, personas_ticks: PersonaTicks[], dir: ?string,
+ *   diagnoses?: Diagnosis[]}} Status
  */
 
 const POLL_MS = 1000;
@@ -43,18 +43,8 @@ let requestedAt = 0;
 let failures = 0;
 let lastFailure = "";
 
-/** On a narrow screen each row becomes a card, and its cells show their labels.
- * @param {string} id @param {string[]} labels @param {Child[][]} rows @param {Child[]} heads */
-function fillTable(id, labels, rows, heads = labels) {
-  /** @param {Child} content @param {number} index */
-  const cell = (content, index) => {
-    const element = el(index ? "td" : "th", content || "–");
-    element.dataset.label = labels[index];
-    return element;
-  };
-  const body = rows.map((row) => el("tr", ...row.map(cell)));
-  fill(id, rows.length > 0 && el("thead", el("tr", ...heads.map((head) => el("th", head)))), el("tbody", ...body));
-}
+/** @param {string} id @param {string[]} labels @param {Child[][]} rows @param {Child[]} heads */
+const fillTable = (id, labels, rows, heads = labels) => fill(id, ...tableParts(labels, rows, heads));
 
 /** Runs on a timer as well, because staleness must show when no answer arrives. */
 function drawSummary() {
@@ -67,11 +57,11 @@ function drawSummary() {
   document.body.dataset.status = fresh?.status ?? "stale";
   document.title = `${title} · ${latest?.node ?? "zeta-bft"}`;
   byId("summary").className = `state ${tone}`;
-  fill("summary", el("strong", el("span", ...prose(title))), text && el("p", ...prose(text)),
+  fill("summary", el("strong", el("span", zoned(title))), text && el("p", ...prose(text)),
     fresh?.fleet_alert && el("p.alert.state.warning", el("span", ...prose(fresh.fleet_alert))),
     ...(fresh?.asides ?? []).map((line) => el("p.aside.muted", ...prose(line))));
   if (!latest) return;
-  const whose = latest.status === "unverified" ? `The unverified view of ${latest.agent}'s agent` : `The warden's view, served by ${latest.agent}'s agent`;
+  const whose = latest.status === "unverified" ? `Unconfirmed: only what ${latest.agent}'s watcher sees` : "Confirmed by the node's coordinator";
   fill("source", `${whose} · ${fresh ? "live" : `${span(age)} old`}`);
 }
 
@@ -79,15 +69,26 @@ function drawSummary() {
 function drawProblems({ problems }) {
   /** @param {string} label @param {Child[]} content */
   const line = (label, ...content) => el("p", el("b", label), ...content);
-  fill("problems", ...problems.map((p) => el(`article.state.${p.tone}`,
-    el("h3", ...prose(p.text)),
+  /** A subject's own error is for root. @param {Problem} p */
+  const error = (p) => (p.subject ? prose(`hidden; to see it, run \`zeta-bft explain ${p.subject}\``) : [el("samp", p.error)]);
+  /** @param {Problem} p */
+  const card = (p) => el(`article.state.${p.tone}`,
+    el("h3", zoned(p.text)),
     p.since && line("Since", localTime(Date.parse(p.since))),
-    p.error && line("Error", el("samp", p.error)),
+    p.error && line("Error", ...error(p)),
     p.changes && line("Changed", ...prose(p.changes.what)),
     p.changes && line("Way back", ...prose(p.changes.way_back)),
+    p.tried && line("Tried", zoned(p.tried)),
     p.repair && line("Repair", ...prose(p.repair)),
-    p.next_step && line("Next step", ...prose(p.next_step)))));
-  showSection("problems", problems.length);
+    p.next_step && line("Next step", ...prose(p.next_step)));
+
+  /** @param {Problem} p */
+  const needsNone = (p) => p.action === "none" || (p.action === "if_unintended" && p.severity !== "error");
+  const notices = problems.filter((p) => needsNone(p) || (p.severity === "notice" && p.action !== "needed"));
+  for (const [id, listed] of Object.entries({ problems: problems.filter((p) => !notices.includes(p)), notices })) {
+    fill(id, ...listed.map(card));
+    showSection(id, listed.length);
+  }
 }
 
 /** A model's words stay plain text, and are never set as a command to copy. @param {Status} status */
@@ -111,7 +112,7 @@ function drawSubjects({ subjects, agents, notes }) {
   fillTable("subjects", columns(agents.map((a) => (a.votes ? a.name : `${a.name} (no vote)`))),
     failingFirst.map((s) => [s.name, el("span.health", state(s.health)), ...s.verdicts.map(cell), s.state, s.budget?.toString()]),
     columns(heads));
-  fill("notes", ...notes.map((note) => el("li", note)));
+  fill("notes", ...notes.map((note) => el("li", zoned(note))));
 }
 
 /** @param {Status} status */
@@ -119,7 +120,7 @@ function drawPosts({ posts }) {
   showSection("posts", posts);
   fill("posts-summary", posts?.summary);
   fillTable("posts", ["Post", "State", "Persona", "Model line", "Why"],
-    (posts?.rows ?? []).map((p) => [`${p.post}`, state(p.staffed ? "ok" : p.state === "down" ? "down" : "unstaffed", p.state), p.persona, p.model_line, p.why]));
+    (posts?.rows ?? []).map((p) => [`${p.post}`, state(p.staffed ? "ok" : p.state === "down" ? "down" : "unstaffed", p.state), p.persona, p.model_line, zoned(p.why)]));
 }
 
 /** @param {Status} status */
@@ -128,7 +129,7 @@ function drawFleet({ fleet }) {
   const { view, problem, total = 0, healthy } = fleet ?? {};
   fill("fleet-summary", view ? `${view.cluster}: ${healthy} of ${total} nodes healthy` : state("unknown", "no data"));
   fillTable("fleet", ["Node", "Health", "k3s", "Mode", "Note"],
-    (view?.nodes ?? []).map((n) => [n.node, state(n.health), n.k3s && !n.stale && n.health !== "unverified" && state(n.k3s.health), n.mode, n.note]));
+    (view?.nodes ?? []).map((n) => [n.node, state(n.health), n.k3s && !n.stale && n.health !== "unverified" && state(n.k3s.health), n.mode, n.note && zoned(n.note)]));
   const notes = !view ? [problem] : [
     view.hold && `On hold, set on ${view.hold.by}: ${view.hold.reason}`,
     view.breaker && `The circuit breaker has tripped: ${view.breaker.reason}`,
@@ -136,18 +137,19 @@ function drawFleet({ fleet }) {
     ...view.notes,
     total > view.nodes.length && `Only ${view.nodes.length} nodes are listed, those with problems first. See zeta-bft fleet.`,
   ];
-  fill("fleet-notes", ...notes.map((note) => note && el("li", note)));
+  fill("fleet-notes", ...notes.map((note) => note && el("li", zoned(note))));
 }
 
 /** @param {Status} status */
 function draw(status) {
+  setNodeDir(status.dir);
   fill("figures", ...status.figures.map(([label, value]) => el("div", el("dt", label), el("dd", value))));
   byId("figures").hidden = status.figures.length === 0;
   fill("node", `on ${status.node}`);
   fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);
 
   const shown = { ...status, subjects: status.subjects.filter((s) => !s.is_off), problems: status.problems.filter((p) => !p.is_off) };
-  for (const part of [drawProblems, drawDiagnoses, drawUptime, drawSubjects, drawPosts, drawFleet, drawTimeline]) part(shown);
+  for (const part of [drawProblems, drawDiagnoses, drawUptime, drawSubjects, drawPosts, drawFleet, drawTicks, drawTimeline]) part(shown);
   byId("data").hidden = false;
 }
 

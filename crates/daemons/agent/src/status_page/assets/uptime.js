@@ -1,6 +1,6 @@
 // Draws each subject's bar for the chosen range, and lists that range's outages and reboots.
 
-import { byId, counted, el, fill, localTime, showSection, span, state } from "./dom.js";
+import { byId, code, counted, el, fill, localTime, showSection, span, state } from "./dom.js";
 
 /**
  * The parts of the document that uptime.rs builds.
@@ -141,7 +141,7 @@ function drawOutages(bars, boots, range) {
   const shown = input("#all-outages input").checked ? rows : rows.slice(0, FIRST_ROWS);
   fill("outages", rows.length === 0 && el("li.muted", "No outage was recorded in this range."),
     ...shown.map(({ at, style, title, details, command }) => el("li", el("time", localTime(at)),
-      el(`div.state.${style}`, el("b", title), details && el("p.muted", details), command && el("code", command)))));
+      el(`div.state.${style}`, el("b", title), details && el("p.muted", details), command && code(command)))));
   fill("outage-count", `${rows.length}`);
   byId("all-outages").hidden = rows.length <= FIRST_ROWS;
 }

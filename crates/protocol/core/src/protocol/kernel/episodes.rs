@@ -52,6 +52,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             policy,
             unit: None,
             crash_loop: CrashLoopDetector::default(),
+            is_paused: false,
             episode,
             published: None,
             votes: VoteKeeper::default(),

@@ -102,6 +102,7 @@ fn hash_subject<P>(subject: &SubjectRecord<P>, into: &mut impl Hasher) {
         policy: _,
         unit,
         crash_loop,
+        is_paused,
         episode,
         published,
         votes,
@@ -121,7 +122,7 @@ fn hash_subject<P>(subject: &SubjectRecord<P>, into: &mut impl Hasher) {
         proposer: _,
     } = subject;
 
-    (name, unit, crash_loop, episode, verdicts, ballots, approved).hash(into);
+    (name, unit, crash_loop, is_paused, episode, verdicts, ballots, approved).hash(into);
     (state, since, under_way, ledger, copies, runbook_credit, failed_steps, retry_from, reserve_used_until).hash(into);
     published.as_ref().map(|(statement, _)| statement).hash(into);
     votes.hash_future(into);

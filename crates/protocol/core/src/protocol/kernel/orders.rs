@@ -6,13 +6,14 @@
 use super::{Kernel, PlacedHold, RecoveredJournal, SubjectRecord, TrustedInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{EpisodeState, GrantedApproval};
-use crate::protocol::evidence::FaultClass;
+use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::markers::HoldOwner;
 use crate::protocol::record::{Forgiveness, OperatorOrder, Record};
 use crate::protocol::runbook::entry::PreventiveRuns;
 use crate::protocol::types::{EpisodeId, PersonaId, SessionIncarnation, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// An operator's approval, or a request for one, still applies if the fault returns within this time. In a crash loop,
@@ -126,8 +127,30 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Like [`Self::hold_on`], but ignores the fleet hold. The fleet hold is unsigned, so it may pause repairs but must
     /// not silence pages.
-    pub(crate) fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
+    fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
         self.hold_on_exactly(Some(name)).or_else(|| self.hold_on_exactly(None))
+    }
+
+    /// Whether the subject's repairs are suspended: by any hold, or by a pause.
+    pub(crate) fn is_held(&self, subject: &SubjectRecord<P>) -> bool {
+        self.is_held_locally(subject) || self.fleet_hold().is_some()
+    }
+
+    /// Whether the operator of this node has suspended the subject's repairs and pages. A pause counts as a hold,
+    /// except while the wrapper itself has crashed or hangs, or its repair for that is judged.
+    pub(crate) fn is_held_locally(&self, subject: &SubjectRecord<P>) -> bool {
+        let has_sound_wrapper = || {
+            self.unit_reading(subject) == Some(UnitReading::Running)
+                && !self.is_crash_looping(subject)
+                && !self.quorum_reports_down(subject, FaultClass::Hang)
+                && !matches!(subject.state.class(), Some(FaultClass::Crash | FaultClass::Hang))
+        };
+        self.local_hold_on(&subject.name).is_some() || (subject.is_paused && has_sound_wrapper())
+    }
+
+    /// Records which personas root has paused.
+    pub(crate) fn set_pauses(&mut self, _: TrustedInput, paused: &BTreeSet<SubjectName>) {
+        self.subjects.iter_mut().for_each(|(name, subject)| subject.is_paused = paused.contains(name));
     }
 
     /// The hold on exactly this subject, or on all if that is `None`.

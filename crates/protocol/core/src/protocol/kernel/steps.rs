@@ -67,7 +67,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         kind: StepKind,
     ) -> Result<(), ProposalDenial> {
         self.check_may_act(subject)?;
-        if self.hold_on(&subject.name).is_some() {
+        if self.is_held(subject) {
             return Err(ProposalDenial::Operator);
         }
 
@@ -222,7 +222,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             Err(Refusal::Journal)
         } else if self.is_stopping {
             Err(Refusal::SystemStopping)
-        } else if self.hold_on(&subject.name).is_some() {
+        } else if self.is_held(subject) {
             Err(Refusal::Hold)
         } else if unit.incarnation != acting.incarnation {
             Err(Refusal::OtherIncarnation)

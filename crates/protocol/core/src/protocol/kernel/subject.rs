@@ -25,6 +25,8 @@ pub struct SubjectRecord<P> {
     /// The latest state from systemd; `None` if it cannot be read.
     pub unit: Option<UnitState>,
     pub(in crate::protocol) crash_loop: CrashLoopDetector,
+    /// Whether the operator has paused this persona's ticks.
+    pub(super) is_paused: bool,
 
     /// The episode that votes must match. Its `state`, `challenge` and `budget` fields are set only in the copy that is
     /// published to the agents.
@@ -137,7 +139,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Whether the subject is held, or its unit is stopped, disabled or masked.
     pub(crate) fn is_held_or_stopped(&self, subject: &SubjectRecord<P>) -> bool {
-        self.hold_on(&subject.name).is_some() || matches!(self.unit_reading(subject), Some(UnitReading::Operator(_)))
+        self.is_held(subject) || matches!(self.unit_reading(subject), Some(UnitReading::Operator(_)))
     }
 
     /// Whether systemd keeps restarting a plain unit or a wrapper.

@@ -113,7 +113,7 @@ impl<C: StatementCodec> Warden<C> {
             self.kernel.forget_verdicts_if_unpublished(name);
         }
 
-        if self.kernel.hold_on(name).is_some() {
+        if self.kernel.is_held(self.subject(name)) {
             self.start_episode(name);
             self.enter_state(name, EpisodeState::Healthy, StateReason::Hold);
         } else {

@@ -59,6 +59,8 @@ pub enum WardenInput {
     NonceWanted { peer: PeerFacts, reply: ReplyTo },
     /// An agent asks for a session.
     SessionWanted { peer: PeerFacts, request: Envelope, reply: ReplyTo },
+    /// Root's records show that these personas are paused, and no others.
+    PausesRead(std::collections::BTreeSet<SubjectName>),
     /// All that the agents have submitted since the last such input. The warden proposes only after the last of them, so
     /// the further behind it is, the less time each one takes.
     Submissions(Vec<WardenInput>),

@@ -72,8 +72,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the subject is held on this node, or its unit shows the operator's intent.
     fn is_down_by_operator(&self, subject: &Subject) -> bool {
-        self.kernel.unit_reading(subject).is_some_and(is_operator_intent)
-            || self.kernel.local_hold_on(&subject.name).is_some()
+        self.kernel.unit_reading(subject).is_some_and(is_operator_intent) || self.kernel.is_held_locally(subject)
     }
 
     /// Whether the unit is down and left alone, although the operator did not ask for that.

@@ -153,6 +153,7 @@ impl<C: StatementCodec> Warden<C> {
             }
 
             // The operator.
+            WardenInput::PausesRead(paused) => self.kernel.set_pauses(trusted, &paused),
             WardenInput::Ordered { uid, order, reason, reply } => match self.check_order(&order, &reason) {
                 Ok(()) => {
                     let applied = self.kernel.apply_order(trusted, uid, order, reason);

@@ -161,7 +161,7 @@ impl<C: StatementCodec> Warden<C> {
                     StateReason::from_operator_reason(reason),
                 ));
             }
-            if self.kernel.hold_on(&subject.name).is_some() && subject.state != EpisodeState::Healthy {
+            if self.kernel.is_held(subject) && subject.state != EpisodeState::Healthy {
                 return Some(EpisodeMove::NewRound(EpisodeState::Healthy, StateReason::Hold));
             }
         }
@@ -178,7 +178,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Moves a Healthy subject to Suspect once any agent reports a repairable fault, unless its repairs are held back.
     fn healthy_move(&self, subject: &Subject) -> Option<EpisodeMove> {
-        let is_held = self.kernel.hold_on(&subject.name).is_some();
+        let is_held = self.kernel.is_held(subject);
         if is_held || !self.is_reported_down(subject) || self.is_ladder_step_withheld(subject) {
             return None;
         }

@@ -232,7 +232,7 @@ fn describe_release_effects(release: &ReleaseProof, ended: Option<&Hold>, resume
         effects.push("The daily limits are reset".to_owned());
     }
     if let Some(hold) = ended {
-        effects.push(format!("That ended the hold of {}: {}", hold.owner, hold.reason));
+        effects.push(format!("That ended the hold: {}", hold.reason));
     }
 
     if effects.is_empty() {

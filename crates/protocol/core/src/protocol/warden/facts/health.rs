@@ -90,7 +90,7 @@ impl<C: StatementCodec> Warden<C> {
         {
             outage = Outage { since_ms: outage.since_ms.min(ended_ms), is_only_noticed: false, ..outage };
         }
-        if self.kernel.local_hold_on(&subject.name).is_some() {
+        if self.kernel.is_held_locally(subject) {
             outage = Outage { since: self.now(), is_inherited: false, ..outage };
         }
 
@@ -126,7 +126,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The subject's current outage, which is hidden while the operator of this node holds the subject.
     pub(super) fn published_outage(&self, subject: &Subject) -> Option<Outage> {
-        let is_held = self.kernel.local_hold_on(&subject.name).is_some();
+        let is_held = self.kernel.is_held_locally(subject);
         if is_held { None } else { subject.proposer.tracked.outage }
     }
 

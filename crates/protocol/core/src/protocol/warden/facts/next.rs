@@ -15,14 +15,13 @@ const MAX_FRUITLESS_QUORUMS: u32 = 3;
 impl<C: StatementCodec> Warden<C> {
     /// What will happen to the subject next, or why no repair will.
     pub(super) fn next_action(&self, subject: &Subject) -> NextAction {
-        let name = &subject.name;
         if let Some(obstacle) = self.hanging_step_obstacle(subject) {
             return NextAction::NoRepair(obstacle);
         }
         if self.awaits_fleet_slot(subject) {
             return NextAction::Slot { blocker: self.fleet_slot_blocker() };
         }
-        if self.kernel.hold_on(name).is_none() && self.is_left_to_runbooks(subject) {
+        if !self.kernel.is_held(subject) && self.is_left_to_runbooks(subject) {
             return NextAction::Runbook;
         }
 
@@ -43,7 +42,7 @@ impl<C: StatementCodec> Warden<C> {
 
         let is_down = subject.proposer.tracked.health == SubjectHealth::Down;
         let find_obstacle = || self.unit_obstacle(subject).or_else(|| self.fault_obstacle(subject));
-        if self.kernel.local_hold_on(name).is_some() && !subject.state.is_committed() {
+        if self.kernel.is_held_locally(subject) && !subject.state.is_committed() {
             return match find_obstacle() {
                 Some(obstacle) => NextAction::NoRepair(obstacle),
                 None if is_down => NextAction::NoRepair(RepairObstacle::Hold),

@@ -54,7 +54,7 @@ impl<C: StatementCodec> Warden<C> {
             name: name.clone(),
             kind: subject.policy.kind.clone(),
             health: tracked.health,
-            is_held: self.kernel.local_hold_on(name).is_some(),
+            is_held: self.kernel.is_held_locally(subject),
             outage: self.published_outage(subject).map(|outage| self.backdated_outage(outage, forecast)),
             recovery_count: tracked.recovery_count,
             fault: fault.filter(|_| !matches!(tracked.health, SubjectHealth::Stopped { .. })),

@@ -129,7 +129,7 @@ impl<C: StatementCodec> Warden<C> {
     fn trial_restart_blocker(&self, subject: &Subject) -> Option<RestartBlocker> {
         if self.policy.mode == Mode::Observe {
             Some(RestartBlocker::ObserveMode)
-        } else if self.kernel.hold_on(&subject.name).is_some() {
+        } else if self.kernel.is_held(subject) {
             Some(RestartBlocker::Hold)
         } else if self.kernel.journal().damage.is_some() {
             Some(RestartBlocker::Journal)

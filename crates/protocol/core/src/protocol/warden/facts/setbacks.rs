@@ -53,9 +53,7 @@ impl<C: StatementCodec> Warden<C> {
         tracked.obstacle = None;
         tracked.setbacks.retain(|setback| {
             let lasts = match setback.kind {
-                SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => {
-                    self.kernel.local_hold_on(&subject.name).is_some()
-                }
+                SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => self.kernel.is_held_locally(subject),
                 SetbackKind::RunbookFailed { .. } => self.needs_preventive_runbook(&subject.name),
                 _ => false,
             };

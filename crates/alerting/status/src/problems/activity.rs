@@ -1,0 +1,62 @@
+//! Reports what personas do, as opposed to whether they work: a pause, a request for a person, and pushes that fail.
+
+use super::{Problem, Severity, SurveyedNode};
+use zeta_bft_causes::Cause;
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_published::activity::{self, FailedPushes, HumanRequest};
+use zeta_bft_published::pause::{Pause, read_pauses};
+use zeta_bft_published::staffing;
+use zeta_bft_untrusted::safe_line;
+
+pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(read_pauses(&node.paths).iter().map(|(name, pause)| pause_notice(name, pause)));
+    for (name, activity) in
+        activity::read_all(&node.paths, members(&node.policy), staffing::count_posts(&node.policy) > 0)
+    {
+        problems.extend(activity.request.as_ref().map(|request| request_problem(&name, request)));
+        problems.extend(activity.lasting_push_failure(clock::unix_ms()).map(|failed| push_problem(&name, failed)));
+    }
+    problems
+}
+
+/// The personas that have a wrapper.
+pub fn members(policy: &Policy) -> impl Iterator<Item = &PersonaId> {
+    policy.subjects.values().filter_map(|subject| match &subject.kind {
+        SubjectKind::Wrapper(persona) => Some(persona),
+        SubjectKind::Agent(_) | SubjectKind::K3s | SubjectKind::Unit => None,
+    })
+}
+
+fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
+    let until = pause.until_ms.map(|ms| format!(" until {}", rfc3339_s(ms / 1000))).unwrap_or_default();
+    let reason = pause.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let text = safe_line(&format!("{name} is paused by {}{until}{reason}", pause.by));
+
+    let next_step = format!("To let it work again, run `zeta-bft resume {name}`.");
+    let since_ms = Some(pause.since_ms).filter(|ms| *ms > 0);
+    Problem::new(Cause::Paused, Severity::Notice, text, next_step).with_subject(name.as_str()).with_start(since_ms)
+}
+
+fn request_problem(name: &PersonaId, request: &HumanRequest) -> Problem {
+    let severity = if request.may_page { Severity::Warning } else { Severity::Notice };
+    let next_step =
+        format!("Read its answer with `zeta-bft ticks {name} last`. The quote is a model's, and can be wrong.");
+    let problem = Problem::new(Cause::NeedsHuman, severity, format!("{name} asks for a person"), next_step);
+    Problem {
+        error: Some(request.text.clone()),
+        ..problem.with_subject(name.as_str()).with_start(Some(request.since_ms))
+    }
+}
+
+fn push_problem(name: &PersonaId, failed: &FailedPushes) -> Problem {
+    let text = format!("{name}'s `git push` has failed in {} ticks", failed.ticks);
+    let next_step = format!("Its commits are only in its checkout. See the pushes with `zeta-bft ticks {name}`.");
+    let problem = Problem::new(Cause::PushFails, Severity::Warning, text, next_step);
+    Problem {
+        error: Some(failed.error.clone()),
+        ..problem.with_subject(name.as_str()).with_start(Some(failed.since_ms))
+    }
+}

@@ -1,0 +1,121 @@
+//! `zeta-bft ticks`
+
+mod limits;
+mod read;
+mod text;
+
+pub(super) use limits::DayUse;
+pub(super) use read::{ListedTick, ONLY_ITS_USER, PersonaLogs, read_in_time};
+pub(super) use text::summary_lines;
+
+use super::ask::{json_line, print};
+use super::config_failure;
+use super::history::parse_since;
+use super::names::select_ticking_personas;
+use serde::Serialize;
+use std::process::ExitCode;
+use std::time::Duration;
+use zeta_bft_cli::error::Failure;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::tick_log::TickResult;
+
+const READ_LIMIT: Duration = Duration::from_secs(30);
+
+/// List what the personas did in each tick, or show one tick in full.
+///
+/// Ticks are kept for 7 days, with secrets masked. Only root and the persona's user can read them.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The persona. Default: all.
+    name: Option<String>,
+    /// A tick's id from the list, or `last`. Shows each tool call with its result, and the answer.
+    id: Option<String>,
+    /// List the ticks from this time on: an age (`36h`, `7d`), a UTC date (`2026-11-23`) or an RFC 3339 time.
+    #[arg(long, value_name = "TIME", default_value = "24h", conflicts_with = "id")]
+    #[arg(value_parser = |text: &str| parse_since(text, clock::unix_ms()))]
+    since: jiff::Timestamp,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The sums of one persona's listed ticks. Tokens and cost are `None` if no tick reported them.
+#[derive(Debug, Serialize)]
+struct PersonaTotals {
+    persona: String,
+    ok: usize,
+    failed: usize,
+    stopped: usize,
+    tool_calls: u64,
+    tokens: Option<u64>,
+    cost_usd: Option<f64>,
+    today: DayUse,
+}
+
+impl PersonaTotals {
+    fn new(persona: &PersonaId, ticks: &[ListedTick], today: DayUse) -> Self {
+        let count = |result| ticks.iter().filter(|tick| tick.result == result).count();
+        Self {
+            persona: persona.to_string(),
+            ok: count(TickResult::Ok),
+            failed: count(TickResult::Failed),
+            stopped: count(TickResult::Stopped),
+            tool_calls: ticks.iter().filter_map(|tick| tick.logged.tool_calls).map(u64::from).sum(),
+            tokens: ticks.iter().filter_map(|tick| tick.logged.tokens).reduce(u64::saturating_add),
+            cost_usd: ticks.iter().filter_map(|tick| tick.logged.cost_usd).reduce(|sum, cost| sum + cost),
+            today,
+        }
+    }
+}
+
+pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let settings = zeta_bft_config::load(paths).map_err(config_failure)?;
+    let personas = select_ticking_personas(&settings, args.name.as_deref())?;
+
+    let readable: Vec<_> = personas.iter().filter_map(|persona| PersonaLogs::locate(&settings, persona)).collect();
+    let Some(first) = readable.first() else { return Err(Failure::new(ONLY_ITS_USER).hint("run it with sudo")) };
+    if let Some(note) = first.note.or((readable.len() < personas.len()).then_some(ONLY_ITS_USER)) {
+        complain!("note: {note}");
+    }
+
+    let render = move || match &args.id {
+        Some(id) => render_tick(&readable[0], id, args.json),
+        None => render_list(&settings, &readable, &args),
+    };
+    let timed_out = || Failure::new("reading the ticks timed out").hint("check the disks of the personas' homes");
+    print(&read_in_time(READ_LIMIT, render).ok_or_else(timed_out)??)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn render_list(settings: &Settings, readable: &[PersonaLogs], args: &Args) -> Result<String, Failure> {
+    let since_ms = args.since.as_millisecond().try_into().unwrap_or(0);
+    let mut ticks = Vec::new();
+    let mut totals = Vec::new();
+    for logs in readable {
+        let own = logs.list(since_ms, usize::MAX)?;
+        totals.push(PersonaTotals::new(&logs.persona, &own, DayUse::read(settings, &logs.persona)));
+        ticks.extend(own);
+    }
+    ticks.sort_by_key(|tick| tick.logged.ended_ms);
+
+    if args.json {
+        return json_line(&serde_json::json!({ "ticks": ticks, "totals": totals }));
+    }
+    Ok(text::list(&ticks, &totals, since_ms))
+}
+
+fn render_tick(logs: &PersonaLogs, id: &str, is_json: bool) -> Result<String, Failure> {
+    let persona = &logs.persona;
+    let Some((tick, details)) = logs.find(id)? else {
+        let hint = format!("`zeta-bft ticks {persona} --since 7d` lists those that are kept");
+        return Err(Failure::new(format!("{persona} has no tick {id:?}")).hint(hint));
+    };
+
+    if is_json {
+        return json_line(&serde_json::json!({ "tick": tick, "details": details }));
+    }
+    Ok(text::whole_tick(&tick, details.as_ref()))
+}

@@ -1,0 +1,140 @@
+//! Renders ticks for a person.
+
+use super::{ListedTick, PersonaTotals};
+use crate::commands::terminal::Terminal;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_published::tick_log::{LoggedCall, TickDetails, TickResult, Unfinished};
+use zeta_bft_settings::duration::human_duration;
+use zeta_bft_status::wording::reason_text;
+use zeta_bft_untrusted::{printable_line, safe_quote};
+
+/// How much of an answer the list shows.
+const ANSWER_CHARS: usize = 80;
+
+/// One row for each tick, and then each persona's totals.
+pub(super) fn list(ticks: &[ListedTick], totals: &[PersonaTotals], since_ms: u64) -> String {
+    let header = ["ID", "ENDED", "PERSONA", "RESULT", "TOOK", "CALLS", "TOKENS", "COST", "ANSWER"].map(str::to_owned);
+    let rows: Vec<_> = [header.to_vec()].into_iter().chain(ticks.iter().map(row)).collect();
+    // A table that is split to fit the terminal would part each tick from its answer.
+    let table = if ticks.is_empty() { String::new() } else { Terminal::PIPE.table(&rows) + "\n" };
+
+    let totals: String = totals.iter().map(totals_lines).collect();
+    format!("{table}Since {}:\n{totals}", rfc3339_s(since_ms / 1000))
+}
+
+fn row(tick: &ListedTick) -> Vec<String> {
+    let logged = &tick.logged;
+    let said = match (tick.result, &logged.error_line) {
+        (TickResult::Ok, _) => logged.answer.clone(),
+        (_, Some(error)) => error.clone(),
+        (_, None) => cause_text(tick),
+    };
+    let start: String = said.chars().take(ANSWER_CHARS).collect();
+    let ellipsis = if start.len() < said.len() { "…" } else { "" };
+
+    let figures = [
+        (!tick.is_skipped()).then(|| duration_text(tick)),
+        logged.tool_calls.map(|calls| calls.to_string()),
+        logged.tokens.map(|tokens| tokens.to_string()),
+        logged.cost_usd.map(cost_text),
+    ];
+    let persona =
+        tick.guest_of.as_ref().map_or_else(|| tick.persona.clone(), |host| format!("{} on {host}", tick.persona));
+    let mut row = vec![tick.id.clone(), rfc3339_s(logged.ended_ms / 1000), persona, tick.result.to_string()];
+    row.extend(figures.map(|figure| figure.unwrap_or_else(|| "-".to_owned())));
+    row.push(start + ellipsis);
+    row
+}
+
+/// Why a tick failed, or has no result.
+fn cause_text(tick: &ListedTick) -> String {
+    let until = tick.skipped_until_ms.map_or_else(|| "now".to_owned(), |ms| rfc3339_s(ms / 1000));
+    match Unfinished::from_word(&tick.logged.reason) {
+        Some(Unfinished::Stopped) => Unfinished::Stopped.text().to_owned(),
+        Some(why) => format!("until {until}: {}", why.text()),
+        None => Reason::from_word(&tick.logged.reason).map_or("unknown cause", reason_text).to_owned(),
+    }
+}
+
+fn totals_lines(totals: &PersonaTotals) -> String {
+    let PersonaTotals { persona, ok, failed, stopped, tool_calls, .. } = totals;
+    let mut facts = vec![format!("{ok} ok, {failed} failed, {stopped} stopped, {}", calls_text(*tool_calls))];
+    facts.extend(totals.tokens.map(|tokens| format!("{tokens} tokens")));
+    facts.extend(totals.cost_usd.map(cost_text));
+    format!("  {persona}: {}. Today (UTC): {}\n", facts.join(", "), totals.today.text())
+}
+
+/// One line with the tick's end, result, duration and usage.
+fn headline(tick: &ListedTick) -> String {
+    let logged = &tick.logged;
+    let cause = if tick.result == TickResult::Ok { String::new() } else { format!(" ({})", logged.reason) };
+    let failed_calls = match logged.failed_tool_calls {
+        Some(failed @ 1..) => format!(" ({failed} failed)"),
+        Some(0) | None => String::new(),
+    };
+
+    let mut facts = vec![format!("{}  {}{cause}", rfc3339_s(logged.ended_ms / 1000), tick.result), duration_text(tick)];
+    facts.extend(tick.guest_of.as_ref().map(|member| format!("on {member}'s CLI")));
+    facts.extend(logged.tool_calls.map(|calls| calls_text(calls.into()) + &failed_calls));
+    facts.extend(logged.tokens.map(|tokens| format!("{tokens} tokens")));
+    facts.extend(logged.cost_usd.map(cost_text));
+    facts.join(", ")
+}
+
+/// The tick's headline, and then the start of its answer and its error.
+pub(in crate::commands) fn summary_lines(tick: &ListedTick) -> Vec<String> {
+    let logged = &tick.logged;
+    let mut lines = vec![headline(tick)];
+    if !logged.answer.is_empty() && logged.error_line.as_ref() != Some(&logged.answer) {
+        lines.push(format!("    {}", safe_quote(&logged.answer)));
+    }
+    lines.extend(logged.error_line.as_ref().map(|line| format!("    error: {}", safe_quote(line))));
+    lines
+}
+
+/// Each tool call with its result, and the answer. The persona's text is indented, so it cannot pass for ours.
+pub(super) fn whole_tick(tick: &ListedTick, details: Option<&TickDetails>) -> String {
+    let mut sections = vec![format!("{}, tick {}\n{}\n", tick.persona, tick.id, headline(tick))];
+    match details {
+        Some(details) => {
+            if details.calls_left_out > 0 {
+                sections.push(format!("The first {} are not kept.\n", calls_text(details.calls_left_out.into())));
+            }
+            let numbered = (u64::from(details.calls_left_out) + 1..).zip(&details.calls);
+            sections.extend(numbered.map(|(number, call)| call_section(number, call)));
+        }
+        None if tick.logged.tool_calls > Some(0) => sections.push("Its tool calls are no longer kept.\n".to_owned()),
+        None => {}
+    }
+
+    let answer = details.map_or(&tick.logged.answer, |details| &details.answer);
+    if !answer.is_empty() {
+        sections.push(format!("Answer:\n{}", indented("  ", answer)));
+    }
+    sections.extend(tick.logged.error_line.as_ref().map(|error| format!("Error:\n{}", indented("  ", error))));
+    sections.join("\n")
+}
+
+fn call_section(number: u64, call: &LoggedCall) -> String {
+    let status = call.exit_status.map(|status| format!(", exit status {status}")).unwrap_or_default();
+    let title = printable_line(&format!("{}: {}{status}", call.tool, call.result.as_deref().unwrap_or("no result")));
+    format!("{number}. {title}\n{}{}", indented("  > ", &call.input), indented("    ", &call.output))
+}
+
+fn indented(prefix: &str, masked: &str) -> String {
+    masked.lines().flat_map(|line| [prefix, line, "\n"]).collect()
+}
+
+fn duration_text(tick: &ListedTick) -> String {
+    human_duration(Duration::from_millis(tick.logged.duration_ms))
+}
+
+fn calls_text(calls: u64) -> String {
+    format!("{calls} tool {}", if calls == 1 { "call" } else { "calls" })
+}
+
+fn cost_text(usd: f64) -> String {
+    format!("${usd:.4}")
+}
