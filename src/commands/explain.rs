@@ -162,7 +162,14 @@ async fn print_explanation(
     warnings.retain(|problem| {
         let is_in_headline = response.summary_problem.as_ref() == Some(problem);
         let is_warning = problem.cause.is_subject_warning()
-            || matches!(problem.cause, Cause::K3sConfigRolledBack | Cause::K3sRolledBack);
+            || matches!(
+                problem.cause,
+                Cause::K3sConfigRolledBack
+                    | Cause::K3sRolledBack
+                    | Cause::NeedsHuman
+                    | Cause::PushFails
+                    | Cause::Paused
+            );
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let warnings = warnings::with_logs(paths, warnings);

@@ -123,11 +123,12 @@ impl HistoryReader {
         while self.pending_events.len() < EVENTS_PER_SYNC && self.advance().is_some() {}
 
         // Read-only media have nothing to sync.
-        if !self.pending_events.is_empty()
+        if !(self.pending_events.is_empty() && self.open_intents.is_empty())
             && let Err(error) = self.journal_to_sync.sync_data()
             && !matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput)
         {
             self.pending_events.clear();
+            self.open_intents.clear();
             self.report_unreadable(None, error.to_string());
         }
     }

@@ -19,7 +19,7 @@ pub(in crate::commands) struct ListedTick {
     pub(super) logged: LoggedTick,
     /// The wrapper that ran the tick, if it is not the persona's own.
     pub(super) guest_of: Option<String>,
-    /// When the next tick ended, if this one stands for a run of skipped ticks that is over.
+    /// When the next tick began, if this one stands for a run of skipped ticks that is over.
     pub(super) skipped_until_ms: Option<u64>,
 }
 
@@ -75,7 +75,7 @@ impl PersonaLogs {
         let mut next_ms = None;
         for tick in ticks.iter_mut().rev() {
             tick.skipped_until_ms = next_ms.filter(|_| tick.is_skipped());
-            next_ms = Some(tick.logged.ended_ms);
+            next_ms = Some(tick.logged.ended_ms.saturating_sub(tick.logged.duration_ms));
         }
 
         let lasts_until = |tick: &ListedTick| match tick.result {

@@ -69,7 +69,11 @@ fn totals_lines(totals: &PersonaTotals) -> String {
 /// One line with the tick's end, result, duration and usage.
 fn headline(tick: &ListedTick) -> String {
     let logged = &tick.logged;
-    let cause = if tick.result == TickResult::Ok { String::new() } else { format!(" ({})", logged.reason) };
+    let cause = if matches!(tick.result, TickResult::Ok | TickResult::Stopped) {
+        String::new()
+    } else {
+        format!(" ({})", logged.reason)
+    };
     let failed_calls = match logged.failed_tool_calls {
         Some(failed @ 1..) => format!(" ({failed} failed)"),
         Some(0) | None => String::new(),

@@ -81,7 +81,7 @@ printf '%s\n' '{{"type":"result","subtype":"success","result":"Built.\nAll is we
 }
 
 #[test]
-fn a_request_for_a_person_pages_once_and_ends_with_a_good_tick_without_one() {
+fn each_request_for_a_person_pages_and_ends_with_a_good_tick_without_one() {
     for tables in ["", "[posts]\n"] {
         let directory = TestDir::new();
         let answer = directory.file("answer");
@@ -94,6 +94,9 @@ fn a_request_for_a_person_pages_once_and_ends_with_a_good_tick_without_one() {
         node.wait_until(PATIENCE, "a page", || pages().contains("otto asks for a person"));
         assert!(pages().contains("keep A or B? K3S_TOKEN=[masked]"), "{}", pages());
         assert!(!node.get("agent-lior", "/status.json").contains("keep A"));
+
+        std::fs::write(&answer, "NEEDS HUMAN: and C?").unwrap();
+        node.wait_until(PATIENCE, "a second page", || pages().contains("and C?"));
 
         std::fs::write(&answer, "A line with NEEDS HUMAN: in its middle.").unwrap();
         node.wait_healthy();

@@ -113,3 +113,17 @@ fn tick_starts_one_tick_long_before_it_is_due() {
         node.holds_for(Duration::from_secs(2), "no third tick", || count(&node, "begun") == 2);
     }
 }
+
+#[test]
+fn a_persona_that_was_paused_during_a_paged_outage_is_not_said_to_work() {
+    let directory = TestDir::new();
+    let otto = tick("echo 'You have hit your usage limit' >&2; exit 1", "200ms");
+    let config = Config::default().persona("otto", otto).paging(&directory.file("pages"));
+    let node = directory.up_unchecked(&config, &[]);
+    node.wait_until(PATIENCE, "a page", || count(&node, "pages") > 0);
+
+    node.ask(&["pause", "otto"]);
+    kill(node.pid("otto"), Signal::KILL);
+    let status = || String::from_utf8(node.run(&["status"]).stdout).unwrap();
+    node.wait_until(PATIENCE, "a warning", || status().contains("otto is not known to work"));
+}

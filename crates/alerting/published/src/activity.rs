@@ -41,8 +41,8 @@ pub struct PersonaActivity {
 pub struct HumanRequest {
     pub since_ms: u64,
     pub text: String,
-    /// False once the persona has used up the day's pages.
-    pub may_page: bool,
+    /// When it last asked something new while it had a page left. `None` if it has had none left.
+    pub paged_ms: Option<u64>,
 }
 
 /// A series of ticks whose last `git push` failed.
@@ -68,13 +68,13 @@ impl PersonaActivity {
         let earlier = self.request.take();
         let Some(text) = text else { return };
 
-        let has_page_left = self.paged_requests_ms.len() < REQUESTS_PER_DAY;
-        let was_paged = earlier.as_ref().is_some_and(|earlier| earlier.may_page);
-        if has_page_left && !was_paged {
+        let mut request = earlier.unwrap_or(HumanRequest { since_ms: at_ms, text: String::new(), paged_ms: None });
+        let is_news = request.text != text || request.paged_ms.is_none();
+        if is_news && self.paged_requests_ms.len() < REQUESTS_PER_DAY {
             self.paged_requests_ms.push(at_ms);
+            request.paged_ms = Some(at_ms);
         }
-        let since_ms = earlier.map_or(at_ms, |earlier| earlier.since_ms);
-        self.request = Some(HumanRequest { since_ms, text, may_page: was_paged || has_page_left });
+        self.request = Some(HumanRequest { text, ..request });
     }
 
     /// Records the result of a tick's last `git push`.
@@ -156,7 +156,7 @@ mod tests {
         let mut activity = PersonaActivity::default();
         let mut ask = |minute: u64, is_asked: bool| {
             activity.set_request(minute * MINUTE, is_asked.then(|| "which?".to_owned()));
-            activity.request.as_ref().map(|request| (request.since_ms / MINUTE, request.may_page))
+            activity.request.as_ref().map(|request| (request.since_ms / MINUTE, request.paged_ms.is_some()))
         };
 
         for minute in [0, 10, 20] {
@@ -166,6 +166,16 @@ mod tests {
         }
         assert_eq!(ask(30, true), Some((30, false)));
         assert_eq!(ask(24 * 60, true), Some((30, true)), "it pages once the day's first request is a day old");
+    }
+
+    #[test]
+    fn another_question_pages_again_while_the_day_has_pages_left() {
+        let mut activity = PersonaActivity::default();
+        let paged_at = [(1, "A?"), (2, "A?"), (3, "B?"), (4, "C?"), (5, "D?")].map(|(at_ms, text)| {
+            activity.set_request(at_ms, Some(text.to_owned()));
+            activity.request.as_ref().unwrap().paged_ms
+        });
+        assert_eq!(paged_at, [1, 1, 3, 4, 4].map(Some));
     }
 
     #[test]

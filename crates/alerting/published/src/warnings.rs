@@ -263,10 +263,12 @@ impl WarningBoard {
         self.set(cause, warnings);
     }
 
-    pub fn set_forecast(&self, forecast: RestartForecast) {
+    /// Returns whether the forecast has changed.
+    pub fn set_forecast(&self, forecast: RestartForecast) -> bool {
         let mut state = self.lock_state();
         let earlier = std::mem::replace(&mut state.published.forecast, forecast);
         state.has_changed |= earlier != forecast;
+        earlier != forecast
     }
 
     pub fn set_unmeasured_disks(&self, mount_points: Vec<String>) {

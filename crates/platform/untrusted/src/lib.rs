@@ -24,6 +24,16 @@ pub fn safe_line(text: &str) -> String {
     masked.chars().take(MAX_LINE - 1).chain(['…']).collect()
 }
 
+/// Like [`safe_line`], but shortens a long text in its middle. Kubernetes puts the cause of an error at the end.
+pub fn safe_line_with_end(text: &str) -> String {
+    const START: usize = 60;
+    let masked: Vec<char> = masked_single_line(text).chars().collect();
+    if masked.len() <= MAX_LINE {
+        return masked.into_iter().collect();
+    }
+    masked[..START].iter().chain(&['…']).chain(&masked[masked.len() - (MAX_LINE - START - 1)..]).collect()
+}
+
 /// Turns the first [`MAX_INPUT`] bytes of `text` into one line, with secrets masked and without control characters.
 fn masked_single_line(text: &str) -> String {
     // A key's body and a value in YAML are recognised only while they are on a line of their own.
@@ -53,6 +63,18 @@ pub fn safe_quote(text: &str) -> String {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_long_message_of_kubernetes_keeps_its_cause_and_loses_its_secrets() {
+        let message =
+            format!("Failed to pull image {}: password=hunter2 was refused: 401", "failed to resolve it: ".repeat(30));
+        let shown = safe_line_with_end(&message);
+        assert!(
+            shown.starts_with("Failed to pull") && shown.ends_with("password=[masked] was refused: 401"),
+            "{shown}"
+        );
+        assert_eq!((shown.chars().count(), safe_line(&shown)), (MAX_LINE, shown));
+    }
 
     #[test]
     fn an_error_line_loses_only_its_escapes_and_line_breaks() {

@@ -11,7 +11,14 @@ static PUSH: Pattern = Pattern::new(r"(^|[\s;&|(/])git(\s+-c\s+[!-~]+|\s+--[!-~]
 /// The line about a ref that a push has updated, or that needed no update.
 static PUSHED: Pattern =
     Pattern::new(r"^ +([+ ] *[0-9a-f]+\.\.\.?[0-9a-f]+|\* \[new (branch|tag)\]) +[!-~]+ -> |^Everything up-to-date");
-static REFUSED: Pattern = Pattern::new(r"^ ! \[(remote )?(rejected|failure)\]|^fatal: |^error: failed to push");
+/// A refusal, or a failure to reach the remote. Another git command in the same call can print other fatal errors.
+static REFUSED: Pattern = Pattern::new(concat!(
+    r"^ ! \[(remote )?(rejected|failure)\]|^error: failed to push|^fatal: (unable to (access|fork|connect)|could not read|",
+    r"authentication failed|repository |the remote end|the (current|upstream) branch|no configured push|you are not currently on|",
+    r"[ -~]* does not appear to be a git repository)",
+));
+/// A push whose exit status is not that of the whole call.
+static STATUS_HIDDEN: Pattern = Pattern::new(r"\bpush\b[\x00-\x7f]*[;|\n]");
 
 /// The result of the last push, with git's error if it failed. `None` if no push is known to have run.
 pub fn last_push_result(transcript: &Transcript) -> Option<Result<(), String>> {
@@ -33,7 +40,8 @@ fn push_result(call: &LoggedCall) -> Option<Result<(), String>> {
     }
 
     // `git push --quiet` prints nothing.
-    result.or((call.result.as_deref() == Some("ok")).then_some(Ok(())))
+    let has_succeeded = call.result.as_deref() == Some("ok") && !STATUS_HIDDEN.is_match(call.input.trim_end());
+    result.or(has_succeeded.then_some(Ok(())))
 }
 
 #[cfg(test)]
@@ -62,6 +70,9 @@ mod tests {
             ("git push || git pull", good, format!("{rejected}{fetched}"), refusal),
             ("git push || (git pull -r && git push)", good, format!("{rejected}{fetched}{pushed}"), Some(Ok(()))),
             ("git commit -am x && git push", bad, "nothing to commit, working tree clean".to_owned(), None),
+            ("git push; git show nope", bad, format!("{pushed}fatal: ambiguous argument 'nope'"), Some(Ok(()))),
+            ("git commit -m x && git push", bad, "fatal: unable to auto-detect email address".to_owned(), None),
+            ("git push -q 2>/dev/null || echo failed", good, "failed".to_owned(), None),
             ("git stash push", bad, no_login.to_owned(), None),
         ] {
             let mut transcript = Transcript::default();

@@ -89,6 +89,11 @@ impl Transcript {
         self.calls.iter().rev().filter(|call| call.is_shell).map(|call| &call.logged)
     }
 
+    /// `None` if it shows no call.
+    pub fn count_calls(&self) -> Option<u32> {
+        u32::try_from(self.calls.len()).ok()?.checked_add(self.left_out).filter(|count| *count > 0)
+    }
+
     pub fn to_details(&self, ended_ms: u64, answer: &str) -> TickDetails {
         let calls = self.calls.iter().map(|call| call.logged.clone()).collect();
         TickDetails { ended_ms, calls_left_out: self.left_out, calls, answer: whole_words(answer) }

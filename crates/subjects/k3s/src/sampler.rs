@@ -24,6 +24,7 @@ use crate::advice::{conditions, eviction, spare_address};
 use crate::collector::report::CollectedFile;
 use crate::decision::classify::{Finding, ObservedUnit};
 use crate::decision::{Decision, DecisionInput, K3sDecider, causes, restart_trial};
+use crate::probes::node::find_condition;
 use crate::probes::peers::{self, MembershipWatch};
 use crate::probes::sample::Sample;
 use crate::probes::server_wait::ServerRestartWait;
@@ -39,7 +40,7 @@ use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
@@ -104,6 +105,8 @@ pub struct K3sSampler {
     sample_interval: Duration,
     config: K3sConfig,
     has_credential: bool,
+    /// The last known status of that condition of the Node.
+    has_disk_pressure: bool,
     unit: Option<UnitState>,
     /// When the unit entered its current state.
     unit_state_since: Timestamp,
@@ -133,6 +136,7 @@ impl K3sSampler {
             sample_interval: settings.interval,
             config: config.clone(),
             has_credential: config.credential != ApiCredential::Nobody,
+            has_disk_pressure: false,
             // Only the collector reads the log.
             sandboxes: watch::Sender::new(if collector.is_some() {
                 SandboxHealth::Unknown
@@ -349,10 +353,15 @@ impl K3sSampler {
             Cause::NodeCondition,
             sample.conditions.as_deref().and_then(|all| conditions::warnings(all, is_starting)),
         );
+
+        let condition = sample.conditions.as_deref().and_then(|all| find_condition(all, conditions::DISK_PRESSURE));
+        self.has_disk_pressure = condition.and_then(|condition| condition.status).unwrap_or(self.has_disk_pressure);
+        let has_disk_pressure = self.has_credential.then_some(self.has_disk_pressure);
         board.set(
             Cause::EvictionNear,
-            sample.levels.as_deref().and_then(|all| eviction::warnings(all, self.has_credential)),
+            sample.levels.as_deref().and_then(|all| eviction::warnings(all, has_disk_pressure)),
         );
+
         board.set(Cause::Credential, self.credential.credential_warnings(self.observer.api_target().node.as_deref()));
         board.set_check_result(Cause::K3sPeer, self.peers.latest_warnings.clone());
 
@@ -367,9 +376,7 @@ impl K3sSampler {
             self.sandboxes.send_replace(SandboxHealth::from_log(log, sample.age));
         }
 
-        if let Some(write) = board.take_pending_write(sample.at) {
-            tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
-        }
+        start_write(board, sample.at);
     }
 
     /// Updates the warning about the cluster's DNS from the latest query.
@@ -531,7 +538,12 @@ impl K3sSampler {
         let rule = self.decider.rule_table().is_built_in(&finding.row).then_some(finding.row.as_str());
         agent.diagnose(state.incarnation, rule, has_failed);
 
-        agent.board().set_forecast(forecast);
+        // A page can follow the report at once, and must have the forecast that belongs to it.
+        if agent.board().set_forecast(forecast)
+            && let Some(writing) = start_write(agent.board(), now)
+        {
+            let _ = writing.await;
+        }
         agent.report(reading, challenge).await;
         Some(finding)
     }
@@ -567,6 +579,12 @@ impl K3sSampler {
             Some(_) => warn!(%subject, row, "{finding}"),
         }
     }
+}
+
+/// Writes the board in the background, if that is due.
+fn start_write(board: &WarningBoard, now: Timestamp) -> Option<JoinHandle<()>> {
+    let write = board.take_pending_write(now)?;
+    Some(tokio::task::spawn_blocking(|| write().unwrap_or_else(|error| warn!(%error, "cannot publish the warnings"))))
 }
 
 /// Describes the Node's conditions, the state of containerd and the free resources, whether or not they show a problem.

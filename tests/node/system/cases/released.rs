@@ -277,7 +277,9 @@ fn endings_probes_and_pages_of_the_previous_release_are_known(stage: &'static St
     }
     await_delivery(&node, "resolved", &warden_down["page"]);
 
-    assert_eq!(json(&node, stable_k3s), stable);
+    // Once k3s has worked for 10 s, the agent adds further fields.
+    let kept = json(&node, stable_k3s);
+    assert_eq!([&kept["stable"], &kept["unclean"]], [&stable["stable"], &stable["unclean"]]);
     node.verify();
     Ok(())
 }

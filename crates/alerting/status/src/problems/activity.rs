@@ -41,12 +41,13 @@ fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
 }
 
 fn request_problem(name: &PersonaId, request: &HumanRequest) -> Problem {
-    let severity = if request.may_page { Severity::Warning } else { Severity::Notice };
+    let severity = if request.paged_ms.is_some() { Severity::Warning } else { Severity::Notice };
     let next_step =
         format!("Read its answer with `zeta-bft ticks {name} last`. The quote is a model's, and can be wrong.");
     let problem = Problem::new(Cause::NeedsHuman, severity, format!("{name} asks for a person"), next_step);
     Problem {
         error: Some(request.text.clone()),
+        affected_items: Vec::from_iter(request.paged_ms.map(|ms| ms.to_string())),
         ..problem.with_subject(name.as_str()).with_start(Some(request.since_ms))
     }
 }

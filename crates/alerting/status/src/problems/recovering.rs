@@ -32,10 +32,23 @@ pub(crate) fn problems(
             && seems_healthy(subject)
         {
             let ended = downtimes.get(&subject.name).and_then(|downtime| downtime.ended_since(*from_ms));
-            problems.push(recovering_problem(&subject.name, ended.map(|(spells, _)| spells), setup, now_ms));
+            let is_pause =
+                |problem: &Problem| problem.cause == Cause::Paused && problem.subject.as_ref() == Some(&subject.name);
+            problems.push(if listed.iter().any(is_pause) {
+                untested_problem(&subject.name)
+            } else {
+                recovering_problem(&subject.name, ended.map(|(spells, _)| spells), setup, now_ms)
+            });
         }
     }
     problems
+}
+
+/// A paused persona's wrapper runs, but no tick shows whether the fault is gone.
+fn untested_problem(name: &str) -> Problem {
+    let text = format!("{name} is not known to work: it was paused during an outage");
+    let next_step = format!("When the fault is fixed, run `zeta-bft resume {name}`.");
+    Problem::new(Cause::Recovering, Severity::Warning, text, next_step).with_subject(name)
 }
 
 fn recovering_problem(name: &str, spells: Option<BadSpells>, setup: &LocalSetup, now_ms: u64) -> Problem {

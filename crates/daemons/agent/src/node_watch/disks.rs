@@ -74,6 +74,7 @@ fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = ResourceUsage> {
         free,
         capacity: total,
         threshold: 0,
+        reclaim: 0,
         setting: String::new(),
     })
 }

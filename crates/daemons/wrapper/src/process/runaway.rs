@@ -37,6 +37,8 @@ struct FreeSpaceLevels {
     floor_percent: u8,
     /// At this level, other programs fail.
     harm_percent: u8,
+    /// From this level on, a persona whose tick was ended ticks again.
+    resume_percent: u8,
 }
 
 impl FreeSpaceLevels {
@@ -52,9 +54,9 @@ impl FreeSpaceLevels {
     }
 }
 
-const DEFAULT_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 2, harm_percent: 0 };
-/// For the file systems of k3s and its kubelet, which evicts pods at 5 %.
-const K3S_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 6, harm_percent: 5 };
+const DEFAULT_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 2, harm_percent: 0, resume_percent: 4 };
+/// For the file systems of k3s and its kubelet, which evicts pods from 5 % on until 15 % is free.
+const K3S_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor_percent: 6, harm_percent: 5, resume_percent: 15 };
 
 /// Watches a running tick for writes that are filling a file system.
 pub(crate) struct RunawayWatch {
@@ -152,7 +154,7 @@ fn describe_runaway(file: &OpenFile, device: FileSystemId, levels: FreeSpaceLeve
         file: path.to_string_lossy().into_owned(),
         bytes: file.bytes,
         mount_point: mount_point.to_string_lossy().into_owned(),
-        resumes_at_percent: 2 * levels.floor_percent,
+        resumes_at_percent: levels.resume_percent,
     })
 }
 

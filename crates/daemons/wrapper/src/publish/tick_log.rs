@@ -52,7 +52,11 @@ impl TickLogger {
 
     /// Records a tick that was ended from outside after `duration`.
     pub(crate) async fn append_stopped(&mut self, job: &TickJob, duration: Duration, transcript: Transcript) {
-        let tick = LoggedTick { duration_ms: millis(duration), ..unfinished_tick(Unfinished::Stopped) };
+        let tick = LoggedTick {
+            duration_ms: millis(duration),
+            tool_calls: transcript.count_calls(),
+            ..unfinished_tick(Unfinished::Stopped)
+        };
         self.record(job, TickRecord { tick, transcript, request_for_human: None }).await;
     }
 

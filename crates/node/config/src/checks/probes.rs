@@ -49,8 +49,9 @@ fn read_probe(
 ) -> Result<Probe, ConfigError> {
     let seconds = Duration::from_secs;
     let shortest = Duration::from_millis(100);
-    let timeout = duration_in_range(keys.get(|p| &p.timeout), seconds(5), shortest..=seconds(10))?;
     let vote_ttl = timing.broken_k3s.vote_ttl;
+    let default_timeout = if vote_ttl > seconds(5) { seconds(5) } else { vote_ttl / 2 };
+    let timeout = duration_in_range(keys.get(|p| &p.timeout), default_timeout, shortest..=seconds(10))?;
     if timeout >= vote_ttl {
         let [timeout, vote_ttl] = [timeout, vote_ttl].map(humantime::format_duration);
         let message =

@@ -101,3 +101,9 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_default_timeout_yields_to_a_short_life_of_votes() {
+    let probe = merged("http = 'http://localhost/'", "[policy]\nact_timeout = '2s'").unwrap();
+    assert_eq!(probe.timeout, Duration::from_secs(2));
+}

@@ -4,7 +4,7 @@ use super::warning;
 use crate::probes::node::{NodeCondition, find_condition};
 use zeta_bft_published::warnings::Warning;
 
-const DISK_PRESSURE: &str = "DiskPressure";
+pub(crate) const DISK_PRESSURE: &str = "DiskPressure";
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 const DETECTOR_ADVICE: &str = "node-problem-detector reports this. See `kubectl describe node` and `dmesg`.";
 
@@ -14,7 +14,7 @@ const DETECTOR_ADVICE: &str = "node-problem-detector reports this. See `kubectl 
 pub const PROBLEM_CONDITIONS: [(&str, &str); 9] = [
     (
         DISK_PRESSURE,
-        "The kubelet evicts pods and admits no new ones. Free space (see `df -h` and `df -i`). A restart will not help.",
+        "The kubelet evicts pods and admits no new ones. Free as much space as `zeta-bft explain k3s` says, by default up to 15 %. It then waits 5 more minutes.",
     ),
     (
         "MemoryPressure",

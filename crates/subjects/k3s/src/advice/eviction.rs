@@ -24,7 +24,7 @@ impl EvictionResource {
 impl ResourceLevel {
     /// One line with the free space, the threshold and the trend.
     pub(crate) fn describe(&self) -> Sentence {
-        let ResourceUsage { place, resource, free, capacity, threshold, setting } = &self.usage;
+        let ResourceUsage { place, resource, free, capacity, threshold, setting, .. } = &self.usage;
         let span = |duration: Duration| Figure::Seconds(duration.as_secs());
         let trend = match self.rate {
             None => Sentence::default(),
@@ -87,25 +87,30 @@ impl ResourceLevel {
         };
 
         let place = if resource.is_disk() { place.as_str() } else { "node" };
-        let restart_note = if resource.is_disk() { " A restart will not help." } else { "" };
         let key = format!("{place} {} {stage}", resource.as_str());
-        warning::paging(key, self.describe(), format!("{next_step}{restart_note}"))
+        warning::paging(key, self.describe(), next_step)
     }
 }
 
 /// Warns about the resources in `levels` that are running low. Returns `None` until it is known how fast each one is
-/// filling, because the page must state that. `sees_conditions` says whether the agent can read the Kubernetes Node's
-/// pressure conditions. If it cannot, crossing the eviction threshold adds a second warning.
-pub(crate) fn warnings(levels: &[ResourceLevel], sees_conditions: bool) -> Option<Vec<Warning>> {
+/// filling, because the page must state that. `has_disk_pressure` is `None` if the agent cannot read the Node's
+/// conditions. Then crossing the eviction threshold adds a second warning.
+pub(crate) fn warnings(levels: &[ResourceLevel], has_disk_pressure: Option<bool>) -> Option<Vec<Warning>> {
     let mut warnings = Vec::new();
     for level in levels {
         level.rate?;
-        if !level.near {
-            continue;
+        let ResourceUsage { resource, free, threshold, reclaim, .. } = level.usage;
+        let target = threshold.saturating_add(reclaim);
+        if has_disk_pressure == Some(true) && resource.is_disk() && free < target {
+            let [target, missing] = [target, target - free].map(|amount| resource.format_amount(amount));
+            let text =
+                sentence![level.describe(), ". It evicts until ", target, " is free, so free ", missing, " more"];
+            warnings.push(Warning { text, ..level.shortage_warning("low") });
+        } else if level.near {
+            warnings.push(level.shortage_warning("low"));
         }
 
-        warnings.push(level.shortage_warning("low"));
-        if level.usage.free < level.usage.threshold && !sees_conditions {
+        if level.near && free < threshold && has_disk_pressure.is_none() {
             let text = sentence!["the eviction threshold is crossed: ", level.describe()];
             warnings.push(Warning { text, ..level.shortage_warning("evicting") });
         }

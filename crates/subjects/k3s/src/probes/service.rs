@@ -28,6 +28,7 @@ use zeta_bft_settings::platform::current_platform;
 pub(crate) const WARNING_KEY: &str = "service";
 /// kube-proxy notices within 30 s that its chains were deleted, and writes them again.
 pub(crate) const SELF_REPAIR_TIME: Duration = Duration::from_secs(60);
+const MAX_BLIND_TIME: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceAddresses {
@@ -97,6 +98,7 @@ pub(crate) struct ServiceMonitor {
     failed_time: FailedTime,
     /// Since when a failure would not have counted, although k3s was ready.
     blind_since: Option<Timestamp>,
+    has_ever_passed: bool,
 }
 
 impl ServiceMonitor {
@@ -107,6 +109,7 @@ impl ServiceMonitor {
             latest_round: None,
             failed_time: FailedTime::default(),
             blind_since: None,
+            has_ever_passed: false,
         }
     }
 
@@ -137,6 +140,7 @@ impl ServiceMonitor {
         // Without such a result on a working node, an outage would go unnoticed.
         let is_blind = answer.is_none() && is_ready && should_services_work;
         self.blind_since = if is_blind { self.blind_since.or(Some(sample.at)) } else { None };
+        self.has_ever_passed = last_answering_ip.is_some();
 
         let failure = answer.filter(|(_, answer)| !answer.answers());
         self.failed_time.add_sample(sample, failure.is_some());
@@ -169,15 +173,16 @@ impl ServiceMonitor {
         self.latest_round.is_none() || self.blind_since.is_some_and(|since| now.saturating_since(since) < self.grace)
     }
 
-    /// A warning that says why an outage of Services would go unnoticed. It pages only if an endpoint's address is
-    /// among the host's `lost_addresses`, because otherwise nothing is known to be broken.
+    /// A warning that says why an outage of Services would go unnoticed. It pages if an endpoint's address is among the
+    /// host's `lost_addresses`, or if the probe has passed before and has been blind for [`MAX_BLIND_TIME`].
     pub(crate) fn blind_spot_warning(
         &self,
         now: Timestamp,
         data_dir: &Path,
         lost_addresses: &BTreeSet<IpAddr>,
     ) -> Option<Warning> {
-        if self.blind_since.is_none() || self.is_undecided(now) {
+        let blind_for = now.saturating_since(self.blind_since?);
+        if self.is_undecided(now) {
             return None;
         }
 
@@ -209,7 +214,8 @@ impl ServiceMonitor {
             ),
         };
         let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();
-        Some(Warning { key: WARNING_KEY.to_owned(), text, next_step, page: false, ..Warning::default() })
+        let page = self.has_ever_passed && blind_for >= MAX_BLIND_TIME;
+        Some(Warning { key: WARNING_KEY.to_owned(), text, next_step, page, ..Warning::default() })
     }
 }
 

@@ -261,7 +261,7 @@ impl PodObject {
             container: container.map(|container| sanitised_name(&container.name)),
             run: container.and_then(|container| self.run_to_quote(fault, container)),
             detail: detail.into(),
-            message: (!message.is_empty()).then(|| untrusted::safe_line(message)),
+            message: (!message.is_empty()).then(|| untrusted::safe_line_with_end(message)),
         }
     }
 

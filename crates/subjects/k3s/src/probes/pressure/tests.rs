@@ -15,6 +15,7 @@ fn watch(seconds: u64, free: impl Fn(u64) -> u64) -> Vec<(u64, ResourceLevel)> {
             free: free(second),
             capacity: 380 * GIB,
             threshold: 19 * GIB,
+            reclaim: 38 * GIB,
             setting: "nodefs.available<5%".into(),
         };
         (second, trends.add_readings(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
@@ -31,7 +32,7 @@ fn changes(samples: &[(u64, ResourceLevel)]) -> Vec<u64> {
 fn a_slowly_filling_disk_warns_at_twice_the_threshold_with_its_rate() {
     let samples = watch(7200, |second| 39 * GIB - second * GIB / 3600);
     assert_eq!(changes(&samples), [3605]);
-    let warned = warnings(&[samples[721].1.clone()], true).unwrap();
+    let warned = warnings(&[samples[721].1.clone()], Some(false)).unwrap();
     let text = warned[0].text.to_string();
     assert!(
         text.starts_with("file system / has 38.0 GiB free (10.0%), and the kubelet evicts pods below 19.0 GiB"),
@@ -71,9 +72,13 @@ fn a_disk_that_hovers_at_the_margin_warns_once_until_space_is_freed() {
 #[test]
 fn the_start_of_evictions_warns_again_only_if_the_node_conditions_are_unknown() {
     let samples = watch(10, |_| 18 * GIB);
-    assert_eq!(warnings(&[samples[0].1.clone()], true), None, "there is no rate yet");
+    assert_eq!(warnings(&[samples[0].1.clone()], Some(false)), None, "there is no rate yet");
     let keys = |sees_conditions| -> Vec<_> {
-        warnings(&[samples[2].1.clone()], sees_conditions).unwrap().into_iter().map(|warning| warning.key).collect()
+        warnings(&[samples[2].1.clone()], bool::then_some(sees_conditions, false))
+            .unwrap()
+            .into_iter()
+            .map(|warning| warning.key)
+            .collect()
     };
     assert_eq!(keys(true), ["/ bytes low"]);
     assert_eq!(keys(false), ["/ bytes low", "/ bytes evicting"]);
@@ -91,6 +96,7 @@ fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec
             free: free(second),
             capacity: 16 * GIB,
             threshold,
+            reclaim: 0,
             setting,
         };
         (second, trends.add_readings(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
@@ -105,7 +111,7 @@ fn a_memory_leak_warns_once_before_the_threshold_or_without_one_before_zero() {
     let without = watch_memory(0, "", leak);
     assert_eq!((changes(&with), changes(&without)), (vec![1790], vec![2820]));
     assert!(!without[600].1.describe().to_string().contains("kubelet"));
-    let warned = warnings(&[with[600].1.clone(), without[600].1.clone()], true).unwrap();
+    let warned = warnings(&[with[600].1.clone(), without[600].1.clone()], Some(false)).unwrap();
     let [Warning { key, text, .. }] = &warned[..] else { panic!("{warned:?}") };
     assert!(key == "node memory low" && text.to_string().contains("evicts pods below 1.0 GiB"), "{warned:?}");
 }
@@ -120,6 +126,22 @@ fn starting_pods_and_short_memory_spikes_do_not_warn() {
 #[test]
 fn an_agent_that_starts_during_a_shortage_gives_no_all_clear() {
     for (_, level) in watch_memory(0, "", |_| MIB) {
-        assert_ne!(warnings(&[level], true), Some(Vec::new()));
+        assert_ne!(warnings(&[level], Some(false)), Some(Vec::new()));
     }
+}
+
+#[test]
+fn under_disk_pressure_the_warning_stays_until_the_kubelets_reclaim_is_free() {
+    let at =
+        |free: u64, has_disk_pressure| warnings(&[watch(60, |_| free).remove(12).1], Some(has_disk_pressure)).unwrap();
+
+    assert_eq!(at(50 * GIB, false), []);
+    assert_eq!(at(58 * GIB, true), []);
+    let [warning] = &at(50 * GIB, true)[..] else { panic!("not one warning") };
+    assert_eq!(warning.key, "/ bytes low");
+    assert!(
+        warning.text.to_string().ends_with("It evicts until 57.0 GiB is free, so free 7.0 GiB more"),
+        "{warning:?}"
+    );
+    assert!(!warning.next_step.contains("will not help"), "{warning:?}");
 }

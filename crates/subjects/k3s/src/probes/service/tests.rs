@@ -200,3 +200,16 @@ fn the_addresses_are_known_only_with_every_endpoint() {
     assert_eq!(prober::parse_addresses(&services, &slices(&["192.0.2.1", "any"])), None);
     assert_eq!(prober::parse_addresses(&services, &slices(&[])), None);
 }
+
+#[test]
+fn a_probe_that_has_passed_pages_once_it_has_been_blind_for_an_hour() {
+    for (passed, wanted) in [(Some(addresses().cluster.ip()), [false, true]), (None, [false, false])] {
+        let mut monitor = ServiceMonitor::new(Duration::ZERO);
+        let mut experience = NodeExperience { service: passed, ..NodeExperience::default() };
+        monitor.record_round(&well(), Some(with_silent_endpoint()), &mut experience);
+
+        let warning =
+            |minutes| monitor.blind_spot_warning(well().at + Duration::from_mins(minutes), Path::new("/"), &[].into());
+        assert_eq!([59, 60].map(|minutes| warning(minutes).unwrap().page), wanted);
+    }
+}

@@ -6,6 +6,8 @@
 //!    them all in `kubelet.conf.d`, where it also copies `--config` and `--config-dir`. Before that, it passed its
 //!    defaults as a flag, which overrode the files' hard thresholds.
 //! 3. `--kubelet-arg eviction-hard=…` and `eviction-soft=…`, each of which replaces all thresholds of its kind.
+//!
+//! The minimum reclaim, which k3s sets to 10 % of each file system, is found in the same way.
 
 pub(crate) mod host;
 pub mod usage;
@@ -18,8 +20,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use usage::{EvictionResource, ResourceUsage};
 
-const KEPT_ARGUMENTS: [&str; 7] =
-    ["cluster-dns", "cluster-domain", "config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
+const KEPT_ARGUMENTS: [&str; 8] = [
+    "cluster-dns",
+    "cluster-domain",
+    "config",
+    "config-dir",
+    "eviction-hard",
+    "eviction-minimum-reclaim",
+    "eviction-soft",
+    "root-dir",
+];
 
 /// The `kubelet-arg` values that affect eviction or the pods' DNS, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +66,7 @@ pub(crate) struct EvictionThreshold {
     directory: PathBuf,
     resource: EvictionResource,
     amount: ThresholdAmount,
+    reclaim: Option<ThresholdAmount>,
     setting: String,
 }
 
@@ -120,22 +131,28 @@ pub(crate) fn read_thresholds(
         arguments.config_files(root.0)
     };
 
-    let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
-    let mut hard = BTreeMap::from(defaults);
+    let defaults =
+        |amount: &str| ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), amount.to_owned()));
+    let mut hard = BTreeMap::from(defaults("5%"));
+    let mut reclaim = BTreeMap::from(defaults("10%"));
     let mut soft = BTreeMap::new();
     for path in files {
         for (key, section) in root.read_yaml(&path)? {
             match key.as_str() {
                 "evictionSoft" => merge_thresholds(&mut soft, section),
                 "evictionHard" if has_k3s_drop_ins => merge_thresholds(&mut hard, section),
+                "evictionMinimumReclaim" if has_k3s_drop_ins => merge_thresholds(&mut reclaim, section),
                 _ => {}
             }
         }
     }
 
-    for (flag, thresholds) in [("eviction-hard", &mut hard), ("eviction-soft", &mut soft)] {
+    for (flag, thresholds) in
+        [("eviction-hard", &mut hard), ("eviction-soft", &mut soft), ("eviction-minimum-reclaim", &mut reclaim)]
+    {
         if arguments.values(flag).next().is_some() {
-            let pairs = arguments.values(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('<'));
+            let pairs =
+                arguments.values(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once(['<', '=']));
             *thresholds = pairs.map(|(signal, value)| (signal.trim().to_owned(), value.trim().to_owned())).collect();
         }
     }
@@ -163,6 +180,7 @@ pub(crate) fn read_thresholds(
                 directory: root.join(directory),
                 resource,
                 amount,
+                reclaim: reclaim.get(&signal).and_then(|amount| ThresholdAmount::parse(amount)),
                 setting: format!("{signal}<{value}"),
             });
         }
@@ -225,6 +243,7 @@ impl EvictionThreshold {
             free: amount.free,
             capacity,
             threshold: self.amount.for_capacity(capacity),
+            reclaim: self.reclaim.map_or(0, |reclaim| reclaim.for_capacity(capacity)),
             setting: self.setting.clone(),
         })
     }
@@ -322,6 +341,9 @@ mod tests {
         };
         assert_eq!(usage.setting, "nodefs.available<20%");
         assert!(usage.threshold.abs_diff(usage.capacity / 5) <= 1, "{usage:?}");
+        assert!(usage.reclaim.abs_diff(usage.capacity / 10) <= 1, "{usage:?}");
+        let own = [&arguments[..], &["eviction-minimum-reclaim=nodefs.available=1Gi"]].concat();
+        assert_eq!(measure_disks(&found(dir.path(), &own, &files).unwrap()).unwrap()[0].reclaim, 1 << 30);
         assert!(dir.path().canonicalize().unwrap().starts_with(&usage.place), "{usage:?}");
     }
 }

@@ -1,7 +1,8 @@
 //! Finds the controllers that cannot create a pod. No pod exists then, so only their Events show it.
 //!
 //! A controller retries after 5 ms, and doubles that up to 1,000 s (client-go's `DefaultControllerRateLimiter`). So it
-//! fails again about 3, 5, 11 and 22 minutes after the first time, and then every 17 minutes.
+//! fails again about 3, 5, 11 and 22 minutes after the first time, and then every 17 minutes. A Job's controller waits for
+//! at most a minute.
 
 use super::KubernetesEvent;
 use crate::advice::pods::{FailingPod, PodFault, PodReport, Workload};
@@ -71,7 +72,7 @@ impl CreationEvents {
         }
 
         let last_at = event.last_occurred_at();
-        let failure = CreationFailure { since: last_at, last_at, message: untrusted::safe_line(event.text()) };
+        let failure = CreationFailure { since: last_at, last_at, message: untrusted::safe_line_with_end(event.text()) };
         let (newest, first_times) = self.failures.entry(controller).or_insert_with(|| (failure.clone(), Vec::new()));
         if last_at > newest.last_at {
             *newest = failure;

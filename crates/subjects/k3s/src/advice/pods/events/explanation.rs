@@ -114,7 +114,7 @@ fn explanation_from_event(event: &KubernetesEvent, pod: &FailingPod) -> Option<P
     }
 
     let is_quoted = is_pull_error || QUOTED_REASONS.contains(&reason);
-    let message = is_quoted.then(|| untrusted::safe_line(event.text()));
+    let message = is_quoted.then(|| untrusted::safe_line_with_end(event.text()));
     Some(PodExplanation { at, clause: format!("its last Event is {reason}"), message })
 }
 

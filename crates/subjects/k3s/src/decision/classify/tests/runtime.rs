@@ -143,8 +143,15 @@ fn every_symptom_of_a_stopped_server_is_one_fault_of_its_worker() {
 fn pressure_changes_no_finding() {
     let place = "/".into();
     let setting = String::new();
-    let usage =
-        ResourceUsage { place, resource: EvictionResource::Bytes, free: 1, capacity: 100, threshold: 5, setting };
+    let usage = ResourceUsage {
+        place,
+        resource: EvictionResource::Bytes,
+        free: 1,
+        capacity: 100,
+        threshold: 5,
+        reclaim: 10,
+        setting,
+    };
     let levels = Some(vec![ResourceLevel { usage, rate: None, near: true, ends_in: None }]);
     let condition =
         |(kind, _): (&str, &str)| NodeCondition { kind: kind.into(), status: Some(true), message: String::new() };

@@ -20,7 +20,15 @@ fn parse_field(text: &str, name: &str) -> Option<u64> {
 
 fn usage_without_threshold(place: &str, resource: EvictionResource, used: u64, capacity: u64) -> ResourceUsage {
     let free = capacity.saturating_sub(used);
-    ResourceUsage { place: place.to_owned(), resource, free, capacity, threshold: 0, setting: String::new() }
+    ResourceUsage {
+        place: place.to_owned(),
+        resource,
+        free,
+        capacity,
+        threshold: 0,
+        reclaim: 0,
+        setting: String::new(),
+    }
 }
 
 /// The memory that the kernel can still allocate. Adds ZFS's cache, which is freed on demand but not included in

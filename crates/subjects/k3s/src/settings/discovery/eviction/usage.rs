@@ -34,6 +34,9 @@ pub struct ResourceUsage {
     pub capacity: u64,
     /// The kubelet evicts pods when `free` is below this.
     pub threshold: u64,
+    /// Once the kubelet evicts, it goes on until this much more than `threshold` is free.
+    #[serde(default)]
+    pub reclaim: u64,
     /// The setting that `threshold` comes from, such as `nodefs.available<5%`. Empty if the kubelet has no threshold
     /// for this reading.
     pub setting: String,
