@@ -117,7 +117,8 @@ fn tick_starts_one_tick_long_before_it_is_due() {
 #[test]
 fn a_persona_that_was_paused_during_a_paged_outage_is_not_said_to_work() {
     let directory = TestDir::new();
-    let otto = tick("echo 'You have hit your usage limit' >&2; exit 1", "200ms");
+    let otto =
+        tick("echo 'no credit' >&2; exit 1", "200ms") + "patterns = [{ regex = 'no credit', reason = 'quota' }]\n";
     let config = Config::default().persona("otto", otto).paging(&directory.file("pages"));
     let node = directory.up_unchecked(&config, &[]);
     node.wait_until(PATIENCE, "a page", || count(&node, "pages") > 0);
