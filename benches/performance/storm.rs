@@ -48,6 +48,10 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
 
     table.plain("Services restarted in 130 s by a slow warden", &restarted.to_string(), &MOST_SERVICES.to_string());
     table.plain("Causes of the pages", &format!("{causes:?}"), "none blames an agent");
-    table.plain("Log lines about votes", &log.matches(" voted ").count().to_string(), "");
+    table.plain(
+        "Log lines about votes",
+        &log.lines().filter(|line| line.starts_with("voted ")).count().to_string(),
+        "",
+    );
     Ok(())
 }

@@ -46,21 +46,23 @@ pub(crate) async fn send_heartbeat(
 pub(crate) async fn send(
     notices: Vec<Notice>,
     courier: Courier,
-    heartbeat_obstacle: impl Future<Output = Option<String>>,
+    heartbeat_obstacle: impl Future<Output = Option<String>> + Send + 'static,
     events: mpsc::UnboundedSender<Event>,
 ) -> Vec<PageResult> {
-    let (heartbeat_obstacle, ()) = tokio::join!(heartbeat_obstacle, courier.await_present_secrets());
-    let start = |notice: Notice| {
-        let destination = notice.destination;
-        if destination != Destination::Heartbeat {
-            return (destination, tokio::spawn(courier.clone().deliver(vec![notice])));
-        }
-        let attempt = send_heartbeat(courier.clone(), std::future::ready(heartbeat_obstacle.clone()));
-        (destination, tokio::spawn(async { attempt.await.into_result() }))
-    };
+    courier.await_present_secrets().await;
+    let (heartbeats, pages): (Vec<_>, Vec<_>) =
+        notices.into_iter().partition(|notice| notice.destination == Destination::Heartbeat);
+    let start = |notice: Notice| (notice.destination, tokio::spawn(courier.clone().deliver(vec![notice])));
+    let mut attempts: Vec<_> = pages.into_iter().map(start).collect();
+
+    // Only a heartbeat waits for the warden's next survey.
+    if !heartbeats.is_empty() {
+        let attempt = send_heartbeat(courier, heartbeat_obstacle);
+        attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
+    }
 
     let mut results = Vec::new();
-    for (destination, attempt) in Vec::from_iter(notices.into_iter().map(start)) {
+    for (destination, attempt) in attempts {
         let error =
             attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.reason);
         match &error {
