@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::AckRequest;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_paging::pager::ack::MAX_SECONDS;
@@ -54,8 +54,9 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 
 pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let names = args.name.map(|typed| candidate_names(paths, &typed)).unwrap_or_default();
-    let request = AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo };
-    let order = async |channel| PageServiceClient::new(channel).ack(operator_request(request)).await;
+    let request =
+        AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo, sudo_uid: sudo_uid() };
+    let order = async |channel| PageServiceClient::new(channel).ack(request).await;
     let response =
         block_on(async { call_warden_as_operator(paths, order).await.map_err(|error| error.into_failure().code(1)) })?;
 

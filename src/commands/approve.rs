@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::ApproveRequest;
 
 /// Approve a repair step that is waiting for the operator.
@@ -20,6 +20,6 @@ pub struct Args {
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = ApproveRequest { episode: args.episode.to_string(), reason: args.reason };
-    send_order_and_print(paths, async |channel| operator_client(channel).approve(operator_request(request)).await)
+    let request = ApproveRequest { episode: args.episode.to_string(), reason: args.reason, sudo_uid: sudo_uid() };
+    send_order_and_print(paths, async |channel| operator_client(channel).approve(request).await)
 }

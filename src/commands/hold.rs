@@ -6,7 +6,7 @@ use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::HoldRequest;
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
 use zeta_bft_settings::duration::{self, DurationError};
@@ -65,14 +65,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let release = format!("zeta-bft release {}", subject.as_deref().unwrap_or("--all"));
-    let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason };
+    let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason, sudo_uid: sudo_uid() };
     let ticks = plan.as_ref().and_then(|plan| HeldTicks::for_subject(plan, request.subject.as_deref()));
     let code = match hold::persona_without_wrapper(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::hold_persona(paths, persona, for_seconds, &request.reason)?,
         None => {
-            let code = send_order_and_print(paths, async |channel| {
-                operator_client(channel).hold(operator_request(request)).await
-            })?;
+            let code = send_order_and_print(paths, async |channel| operator_client(channel).hold(request).await)?;
             print_hold_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.notice_text());

@@ -4,7 +4,7 @@ use super::ask::{operator_client, send_order_and_print};
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::ReadmitRequest;
 
 /// Let a quarantined persona vote again.
@@ -22,6 +22,6 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let persona = super::names::resolve_persona(paths, &args.persona)?;
-    let request = ReadmitRequest { persona: persona.to_string(), reason: args.reason };
-    send_order_and_print(paths, async |channel| operator_client(channel).readmit(operator_request(request)).await)
+    let request = ReadmitRequest { persona: persona.to_string(), reason: args.reason, sudo_uid: sudo_uid() };
+    send_order_and_print(paths, async |channel| operator_client(channel).readmit(request).await)
 }

@@ -4,7 +4,7 @@ use super::ask::{Target, operator_client, send_order_and_print};
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::ReleaseRequest;
 use zeta_bft_posts::commands::hold;
 
@@ -21,12 +21,10 @@ pub struct Args {
 /// Ends the hold on a subject, or on all of them. With `[posts]`, also ends the cool-downs that concern it.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
-    let request = ReleaseRequest { subject: subject.clone(), reason: args.reason };
+    let request = ReleaseRequest { subject: subject.clone(), reason: args.reason, sudo_uid: sudo_uid() };
     let code = match hold::persona_without_wrapper(plan.as_ref(), subject.as_deref()) {
         Some(persona) => hold::release_persona(paths, persona)?,
-        None => send_order_and_print(paths, async |channel| {
-            operator_client(channel).release(operator_request(request)).await
-        })?,
+        None => send_order_and_print(paths, async |channel| operator_client(channel).release(request).await)?,
     };
     if code == ExitCode::SUCCESS
         && let Some(plan) = plan

@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::trusted_command::arguments_to_check;
-use zeta_bft_net::grpc::client::operator_request;
+use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_runbooks::command;
@@ -60,7 +60,8 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, action: Or
     };
 
     let undo = action == OrderAction::Undo;
-    let request = OrderRequest { runbook: name, undo, dry_run: args.dry_run, reason: args.reason.clone() };
+    let request =
+        OrderRequest { runbook: name, undo, dry_run: args.dry_run, reason: args.reason.clone(), sudo_uid: sudo_uid() };
     if args.dry_run {
         return dry_run(node.paths, configured, request).await;
     }
@@ -70,9 +71,7 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, action: Or
 
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
 async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
-    let sent = call_warden_as_operator(paths, async |channel| {
-        RunbookServiceClient::new(channel).order(operator_request(request)).await
-    });
+    let sent = call_warden_as_operator(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 

@@ -65,7 +65,12 @@ async fn a_restarted_warden_has_the_next_instance_number_and_keeps_holds() {
     node.booted().await;
     let first = node.quorum().await.warden_instance;
     let mut operator = node.operator().await;
-    let hold = v1::HoldRequest { subject: Some("lior".into()), for_seconds: Some(3600), reason: "upgrade".into() };
+    let hold = v1::HoldRequest {
+        subject: Some("lior".into()),
+        for_seconds: Some(3600),
+        reason: "upgrade".into(),
+        ..v1::HoldRequest::default()
+    };
     operator.hold(hold).await.unwrap();
     drop(warden);
 
@@ -128,7 +133,12 @@ async fn a_failed_journal_write_pauses_all_repairs_until_its_marker_file_is_remo
     let mut warden = node.start_on_a_failing_disk();
     node.booted().await;
     warden.make_writes_fail();
-    let hold = v1::HoldRequest { subject: None, for_seconds: None, reason: "to be written".into() };
+    let hold = v1::HoldRequest {
+        subject: None,
+        for_seconds: None,
+        reason: "to be written".into(),
+        ..v1::HoldRequest::default()
+    };
     assert!(node.operator().await.hold(hold).await.is_err());
     assert_eq!(warden.end().await.code(), Some(1));
     let left = std::fs::read(node.paths.journal()).unwrap();
@@ -284,9 +294,19 @@ async fn an_unknown_subject_is_an_error_that_lists_the_known_ones() {
     assert!(otto.receipts.is_empty());
 
     let mut operator = node.operator().await;
-    let hold = v1::HoldRequest { subject: Some("oto".into()), for_seconds: None, reason: "x".into() };
+    let hold = v1::HoldRequest {
+        subject: Some("oto".into()),
+        for_seconds: None,
+        reason: "x".into(),
+        ..v1::HoldRequest::default()
+    };
     assert_eq!(operator.hold(hold).await.unwrap_err().code(), Code::NotFound);
-    let silent = v1::HoldRequest { subject: Some("otto".into()), for_seconds: None, reason: " ".into() };
+    let silent = v1::HoldRequest {
+        subject: Some("otto".into()),
+        for_seconds: None,
+        reason: " ".into(),
+        ..v1::HoldRequest::default()
+    };
     assert_eq!(operator.hold(silent).await.unwrap_err().code(), Code::InvalidArgument);
 }
 
@@ -298,7 +318,10 @@ async fn a_client_that_watches_the_status_is_told_of_a_new_hold() {
     let mut views = node.inspect().await.watch(v1::QuorumRequest::default()).await.unwrap().into_inner();
     assert!(views.message().await.unwrap().unwrap().holds.is_empty());
     let mut operator = node.operator().await;
-    operator.hold(v1::HoldRequest { subject: None, for_seconds: None, reason: "all".into() }).await.unwrap();
+    operator
+        .hold(v1::HoldRequest { subject: None, for_seconds: None, reason: "all".into(), ..v1::HoldRequest::default() })
+        .await
+        .unwrap();
     let heard = async { while views.message().await.unwrap().unwrap().holds.is_empty() {} };
     tokio::time::timeout(LIMIT, heard).await.expect("the watcher never heard of the hold");
 }

@@ -16,7 +16,12 @@ async fn a_roster_with_new_keys_is_adopted_and_the_journals_state_is_kept() {
     let node = Node::new();
     let mut warden = node.start();
     node.booted().await;
-    let hold = v1::HoldRequest { subject: Some("lior".into()), for_seconds: None, reason: "upgrade".into() };
+    let hold = v1::HoldRequest {
+        subject: Some("lior".into()),
+        for_seconds: None,
+        reason: "upgrade".into(),
+        ..v1::HoldRequest::default()
+    };
     node.operator().await.hold(hold).await.unwrap();
     assert!(warden.drained().await.success());
 

@@ -181,7 +181,7 @@ impl FleetGateService for FleetSocket {
             return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
         }
 
-        let uid = ordering_user(&request)?;
+        let uid = ordering_user(&request, request.get_ref().sudo_uid)?;
         let reason = checked_reason(&request.get_ref().reason)?;
         let mut changes = self.mailbox.news();
         let answer = self.mailbox.request(|reply| WardenInput::SlotOverridden { uid, reason, reply }).await?;

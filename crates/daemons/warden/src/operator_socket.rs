@@ -74,11 +74,12 @@ impl OperatorSocket {
     /// and its reason from the request.
     async fn submit_order<T>(
         &self,
+        sudo_uid: Option<u32>,
         request: Request<T>,
         read_order: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
         self.operators.check(calling_process(&request)?)?;
-        let uid = ordering_user(&request)?;
+        let uid = ordering_user(&request, sudo_uid)?;
 
         let (order, reason) = read_order(request.get_ref())?;
         let reason = checked_reason(reason)?;
@@ -117,7 +118,7 @@ pub(super) fn checked_reason(reason: &str) -> Result<String, Status> {
 #[tonic::async_trait]
 impl OperatorService for OperatorSocket {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.submit_order(request, |hold| {
+        self.submit_order(request.get_ref().sudo_uid, request, |hold| {
             let subject = self.find_subject(hold.subject.as_deref())?;
             let until = hold.for_seconds.map(|seconds| clock::since_unix_epoch().as_secs().saturating_add(seconds));
             Ok((OperatorOrder::Hold { subject, until }, &hold.reason))
@@ -126,7 +127,7 @@ impl OperatorService for OperatorSocket {
     }
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.submit_order(request, |release| {
+        self.submit_order(request.get_ref().sudo_uid, request, |release| {
             // Accept any well-formed name, even one that is not configured, because a hold outlives its subject's
             // removal from the configuration. The core checks the name.
             let name = release.subject.as_deref();
@@ -141,7 +142,7 @@ impl OperatorService for OperatorSocket {
     }
 
     async fn approve(&self, request: Request<v1::ApproveRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.submit_order(request, |approve| {
+        self.submit_order(request.get_ref().sudo_uid, request, |approve| {
             let episode: EpisodeId =
                 approve.episode.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
             Ok((OperatorOrder::Approve { episode }, &approve.reason))
@@ -150,7 +151,7 @@ impl OperatorService for OperatorSocket {
     }
 
     async fn readmit(&self, request: Request<v1::ReadmitRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.submit_order(request, |readmit| {
+        self.submit_order(request.get_ref().sudo_uid, request, |readmit| {
             let persona =
                 PersonaId::new(&readmit.persona).map_err(|error| Status::invalid_argument(error.to_string()))?;
             Ok((OperatorOrder::Readmit { persona }, &readmit.reason))

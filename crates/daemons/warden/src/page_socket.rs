@@ -28,13 +28,12 @@ pub(super) fn add_service(routes: Routes, pager: &Pager, operator: Option<Allowe
 }
 
 impl PageSocket {
-    /// Checks that the caller may give operator commands, and returns its uid. `command_name` names the command in the
+    /// Checks that the caller may give operator commands. `command_name` names the command in the
     /// error.
-    fn require_operator<T>(&self, request: &Request<T>, command_name: &str) -> Result<u32, Status> {
+    fn require_operator<T>(&self, request: &Request<T>, command_name: &str) -> Result<(), Status> {
         let refusal = || Status::permission_denied(format!("{command_name} needs the operator socket"));
         let operator = self.operator.ok_or_else(refusal)?;
-        operator.check(calling_process(request)?)?;
-        ordering_user(request)
+        operator.check(calling_process(request)?)
     }
 
     /// Has the pager send a test page or digest for an operator, and returns the results.
@@ -68,7 +67,8 @@ fn checked_ack(request: &v1::AckRequest, uid: u32) -> Result<Ack, Status> {
 #[tonic::async_trait]
 impl PageService for PageSocket {
     async fn ack(&self, request: Request<v1::AckRequest>) -> Result<Response<v1::AckResponse>, Status> {
-        let uid = self.require_operator(&request, "an acknowledgement")?;
+        self.require_operator(&request, "an acknowledgement")?;
+        let uid = ordering_user(&request, request.get_ref().sudo_uid)?;
         let request = request.into_inner();
         let ack = if request.undo { None } else { Some(checked_ack(&request, uid)?) };
         let until_ms = ack.as_ref().map(|ack| ack.until_ms);

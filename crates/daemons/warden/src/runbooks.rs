@@ -82,9 +82,9 @@ impl RunbookService for RunbookSocket {
             return Err(Status::permission_denied("an order needs the operator socket"));
         };
         operators.check(peer)?;
-        let uid = ordering_user(&request)?;
+        let uid = ordering_user(&request, request.get_ref().sudo_uid)?;
 
-        let v1::OrderRequest { runbook, undo, dry_run, reason } = request.into_inner();
+        let v1::OrderRequest { runbook, undo, dry_run, reason, .. } = request.into_inner();
         let order = RunbookOrder { runbook, undo, uid, reason: checked_reason(&reason)? };
         tracing::info!(?order, dry_run, "operator command received");
         let answer = self.mailbox.request(|reply| WardenInput::RunbookOrdered { order, dry_run, reply }).await?;

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::client::{connect_with_rare_pings, operator_request};
+use zeta_bft_net::grpc::client::{connect_with_rare_pings, sudo_uid};
 use zeta_bft_net::v1::FleetOverrideRequest;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_untrusted as untrusted;
@@ -155,7 +155,7 @@ pub async fn override_slot(paths: &FleetPaths, reason: String) -> Result<ExitCod
     let mut warden = FleetGateServiceClient::new(connection.channel);
 
     let answer =
-        tokio::time::timeout(OVERRIDE_LIMIT, warden.r#override(operator_request(FleetOverrideRequest { reason })))
+        tokio::time::timeout(OVERRIDE_LIMIT, warden.r#override(FleetOverrideRequest { reason, sudo_uid: sudo_uid() }))
             .await;
     let answer = answer
         .map_err(|_| Failure::new("the warden did not answer in time").hint("check `zeta-bft history --operator`"))?;

@@ -150,15 +150,6 @@ pub fn sudo_uid() -> Option<u32> {
     std::env::var("SUDO_UID").ok()?.parse().ok()
 }
 
-/// An operator's request, which names the user behind `sudo`.
-pub fn operator_request<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    if let Some(uid) = sudo_uid() {
-        request.metadata_mut().insert(super::server::SUDO_UID, uid.into());
-    }
-    request
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -128,13 +128,10 @@ pub fn calling_process<T>(request: &tonic::Request<T>) -> Result<PeerProcess, St
     client.and_then(|client| client.peer).ok_or_else(|| Status::unauthenticated("cannot identify the caller"))
 }
 
-pub(super) const SUDO_UID: &str = "zeta-bft-sudo-uid";
-
 /// The user to record for an order: the one behind `sudo`, if root names one. It must never decide on access.
-pub fn ordering_user<T>(request: &tonic::Request<T>) -> Result<u32, Status> {
+pub fn ordering_user<T>(request: &tonic::Request<T>, sudo_uid: Option<u32>) -> Result<u32, Status> {
     let caller = calling_process(request)?.uid;
-    let named = request.metadata().get(SUDO_UID).and_then(|uid| uid.to_str().ok()?.parse().ok());
-    Ok(named.filter(|uid| caller == 0 && HoldOwner::decode(*uid) != HoldOwner::Fleet).unwrap_or(caller))
+    Ok(sudo_uid.filter(|uid| caller == 0 && HoldOwner::decode(*uid) != HoldOwner::Fleet).unwrap_or(caller))
 }
 
 /// Binds a socket with permissions `mode`, after creating its directory and removing a stale socket. Also returns the
