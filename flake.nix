@@ -4,7 +4,7 @@
   inputs = {
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
     # Builds the binaries, so that `nixpkgs` may follow a system whose Rust is older than `rust-version` in Cargo.toml.
-    nixpkgs-rust.url = "github:NixOS/nixpkgs/nixos-26.05";
+    nixpkgs-rust.url = "github:NixOS/nixpkgs/nixos-unstable";
   };
 
   outputs = { self, nixpkgs, nixpkgs-rust }:
@@ -27,6 +27,6 @@
       # The two checks differ only if the two inputs do.
       checks = perSystem (system:
         let vm = input: input.legacyPackages.${system}.testers.runNixOSTest (import ./tests/services/nixos/vm self.nixosModules.default);
-        in { vm = vm nixpkgs; vm-26_05 = vm nixpkgs-rust; });
+        in { vm = vm nixpkgs; vm-unstable = vm nixpkgs-rust; });
     };
 }

@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     }
 
     let began = clock::now();
-    let only = std::env::var("ZETA_BFT_ONLY").map_or(vec![1..=MUTANTS.len()], |text| ranges(&text));
+    let only = ranges(&std::env::var("ZETA_BFT_ONLY").unwrap_or_else(|_| format!("1-{}", MUTANTS.len())));
     let judges =
         std::env::var("ZETA_BFT_JUDGES").map_or(JUDGES.len(), |text| text.parse().expect("a number of test suites"));
 

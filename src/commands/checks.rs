@@ -2,7 +2,6 @@
 
 use super::daemon;
 use sd_notify::NotifyState;
-use std::convert::Infallible;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
@@ -72,7 +71,7 @@ fn answer_crash_request(settings: &Settings) -> Result<ExitCode, Failure> {
 }
 
 /// Tells the warden at regular intervals that the evidence service works.
-async fn publish_alive(paths: &Paths) -> Infallible {
+async fn publish_alive(paths: &Paths) -> ! {
     let mut errors = LogThrottle::default();
     loop {
         if let Err(error) = collectors::publish_checks_alive(paths)
@@ -85,7 +84,7 @@ async fn publish_alive(paths: &Paths) -> Infallible {
 }
 
 /// Runs the runbook checks that the agents cannot run themselves.
-async fn run_checks(settings: Arc<Settings>) -> Infallible {
+async fn run_checks(settings: Arc<Settings>) -> ! {
     let node = RunbookContext {
         paths: settings.paths.clone(),
         policy: Arc::clone(&settings.policy),

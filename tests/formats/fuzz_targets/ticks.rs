@@ -47,7 +47,7 @@ pub(crate) fn ticks(data: &[u8]) {
         2 => ProcessEnd::TimedOut,
         _ => ProcessEnd::NotStarted,
     };
-    let now = jiff::Timestamp::from_second(NOW).expect("a time").to_zoned(zone(if vendor & 0x80 == 0 {
+    let now = jiff::Timestamp::from_second(NOW).expect("a time").to_zoned_datetime(zone(if vendor & 0x80 == 0 {
         "UTC"
     } else {
         "EST"

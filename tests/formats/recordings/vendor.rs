@@ -64,7 +64,7 @@ impl Cli {
     /// Classifies the recorded output called `name`. `harness` says which vendor CLI produced it; `None` treats it as
     /// the output of a script that calls the CLI.
     fn report(&self, name: &str, harness: Option<Harness>) -> TickReport {
-        let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
+        let now = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(jiff::tz::TimeZone::UTC);
         let patterns = zeta_bft_harness::default_patterns(self.harness.vendor());
         let recording = &self.recordings[name];
         let command = if harness.is_some() { &recording.argv[..] } else { &[] };

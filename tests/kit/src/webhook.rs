@@ -79,6 +79,7 @@ impl Webhook {
         (Self::with_certificate(leaf.der().clone(), PrivatePkcs8KeyDer::from(key.serialize_der()).into()), pem)
     }
 
+    #[expect(deprecated, reason = "the product uses ring too")]
     pub fn with_certificate(certificate: CertificateDer<'static>, key: PrivateKeyDer<'static>) -> Self {
         let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();

@@ -53,7 +53,9 @@ pub fn wait_for_turn(demand: Demand) -> Running {
     }
 
     let _first = QUEUE.lock().expect("the lock is not poisoned");
-    while RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE {}
+    // Each sample takes a while, so this loop does not spin.
+    let is_crowded = || RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE;
+    while is_crowded() {}
     RUNNING.fetch_add(1, Ordering::SeqCst);
     Running(demand)
 }

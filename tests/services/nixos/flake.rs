@@ -35,7 +35,7 @@ fn the_vm_tests_node_gets_the_flakes_package() {
     assert_eq!(settings(&node.node_toml()).personas.len(), 3);
 }
 
-/// `vm-26_05` stays on `nixpkgs-rust`, because `nixpkgs` may follow a system of another release.
+/// `vm-unstable` stays on `nixpkgs-rust`, because `nixpkgs` may follow a system of another release.
 #[test]
 fn each_released_check_runs_the_vm_test_on_its_input() {
     let module = r#"{ lib, ... }:
@@ -49,7 +49,7 @@ let
   script = (import ./tests/services/nixos/vm self.nixosModules.default).testScript;
   runs = system: check: name: self.checks.${system}.${check} == [ name system script ];
 in
-assert builtins.all (system: runs system "vm" "nixpkgs" && runs system "vm-26_05" "nixpkgs-rust") systems;
+assert builtins.all (system: runs system "vm" "nixpkgs" && runs system "vm-unstable" "nixpkgs-rust") systems;
 { }"#;
     node(module);
 }

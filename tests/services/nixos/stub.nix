@@ -1,7 +1,7 @@
 # Everything that the evaluation tests look at. MODULE is what an operator would write into configuration.nix.
 #
 #   nix-instantiate --eval --strict --json --store dummy:// tests/services/nixos/stub.nix --arg user 'MODULE'
-{ user ? { }, rust ? "1.95.0" }:
+{ user ? { }, rust ? "1.100.0" }:
 
 let
   inherit (import ./system.nix { modules = [ user ]; inherit rust; }) config lib pkgs failed;

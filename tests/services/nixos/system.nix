@@ -1,7 +1,7 @@
 # Evaluates deploy/nixos/zeta-bft.nix and `modules` with the stand-ins for NixOS and nixpkgs.
 #
 # ZETA_BFT_NIXPKGS_LIB may name a checkout of nixpkgs or nix-community/nixpkgs.lib. Its module system then replaces lib.nix.
-{ modules, rust ? "1.95.0", prebuilt ? { } }:
+{ modules, rust ? "1.100.0", prebuilt ? { } }:
 
 let
   checkout = builtins.getEnv "ZETA_BFT_NIXPKGS_LIB";

@@ -119,7 +119,7 @@ fn a_digest_that_was_missed_is_sent_once_and_a_hanging_one_delays_no_page() {
 
     // The time of day is hours away, so that only the missed digest is due.
     let time = jiff::Timestamp::from_second(clock::since_unix_epoch().as_secs().cast_signed() + 6 * 3600).unwrap();
-    let time = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%H:%M");
+    let time = time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%H:%M");
     let hangs = format!(
         "echo \"$ZETA_BFT_PAGE_STATUS\" >>{}; test $ZETA_BFT_PAGE_STATUS != digest || exec sleep 40; echo \"$ZETA_BFT_PAGE_TEXT\"",
         node.file("runs").display()

@@ -21,6 +21,7 @@ use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::discovery::read_server_addresses_with;
 use zeta_bft_k3s::settings::renewal::{self, CredentialHolder};
 use zeta_bft_k3s::{ApiCredential, K3sSettings, certificate_expiries};
+use zeta_bft_net::grpc::tls::crypto_provider;
 use zeta_bft_settings::platform::current_platform;
 
 /// The agents' supplementary group, which may read the client key for k3s's API server.
@@ -462,7 +463,7 @@ fn certificate_bodies(pem: &str) -> BTreeSet<String> {
 fn certificate_matches_key(certificate: &str, key: &str) -> bool {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key.as_bytes())) else { return false };
-    rustls::sign::CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).is_ok()
+    rustls::sign::CertifiedKey::from_der(chain, key, &crypto_provider()).is_ok()
 }
 
 /// The fix that lets the agents, and no other user, read a key.

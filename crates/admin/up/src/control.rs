@@ -6,7 +6,6 @@
 
 use super::pid1::{StopMode, UnitName, UnitSpec, UnitSupervisor};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::BufReader;
@@ -64,7 +63,7 @@ pub(super) async fn serve(
     listener: UnixListener,
     supervisor: &UnitSupervisor,
     load_unit_specs: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
-) -> Infallible {
+) -> ! {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -6,7 +6,6 @@
 
 use super::pid1::{SupervisorEvent, UnitName, UnitSupervisor};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
 use zeta_bft_core::protocol::view::HeldBy;
@@ -26,7 +25,7 @@ use zeta_bft_status::wording;
 pub const LOG_TARGET: &str = module_path!();
 
 /// Logs events until the future is dropped.
-pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> Infallible {
+pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> ! {
     tokio::select! {
         never = log_process_events(supervisor) => never,
         never = log_view_changes(paths) => never,
@@ -34,7 +33,7 @@ pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> In
 }
 
 /// Logs each exit and automatic restart of a unit's process, until the supervisor begins to stop.
-async fn log_process_events(supervisor: &UnitSupervisor) -> Infallible {
+async fn log_process_events(supervisor: &UnitSupervisor) -> ! {
     let (_, mut changes) = supervisor.watch();
     let mut pids = BTreeMap::new();
     loop {
@@ -46,7 +45,7 @@ async fn log_process_events(supervisor: &UnitSupervisor) -> Infallible {
                 }
             }
             Err(RecvError::Lagged(_)) => {}
-            Ok(SupervisorEvent::Stopping) | Err(RecvError::Closed) => return std::future::pending().await,
+            Ok(SupervisorEvent::Stopping) | Err(RecvError::Closed) => std::future::pending::<!>().await,
         }
     }
 }
@@ -62,7 +61,7 @@ fn process_event_line(unit: &UnitName, previous_pid: Option<u32>, state: &UnitSt
 }
 
 /// Follows the warden's status views and logs what changes between them. Reconnects whenever the stream ends.
-async fn log_view_changes(paths: &Paths) -> Infallible {
+async fn log_view_changes(paths: &Paths) -> ! {
     let mut tracker = EventTracker::starting_at(clock::unix_ms());
     let mut backoff = JitteredBackoff::new();
     loop {

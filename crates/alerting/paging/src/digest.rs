@@ -11,7 +11,7 @@ use crate::saved_state::SavedState;
 use crate::settings::PageSettings;
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +50,7 @@ struct DigestAttempts {
 impl ScheduleState {
     /// Starts a new digest if its time has come, and returns a notice for each destination whose attempt is due. Each
     /// counts as failed until [`Self::record_result`], so that a crash cannot repeat it at once.
-    fn take_due(&mut self, now: &Zoned, settings: &PageSettings) -> Vec<Notice> {
+    fn take_due(&mut self, now: &ZonedDateTime, settings: &PageSettings) -> Vec<Notice> {
         let destinations = settings.digest_destinations();
         let Some(time) = settings.digest_time.filter(|_| !destinations.is_empty()) else {
             *self = Self::default();
@@ -94,20 +94,20 @@ impl ScheduleState {
 ///
 /// If a daylight saving change skips `time`, it comes later by the length of the gap. If the change repeats it, only
 /// the first occurrence counts.
-fn last_occurrence(time: Time, now: &Zoned) -> u64 {
+fn last_occurrence(time: Time, now: &ZonedDateTime) -> u64 {
     let dates = [Ok(now.date()), now.date().yesterday()].into_iter().flatten();
-    let mut times = dates.filter_map(|date| date.to_datetime(time).to_zoned(now.time_zone().clone()).ok());
+    let mut times = dates.filter_map(|date| date.to_datetime(time).to_zoned_datetime(now.time_zone().clone()).ok());
     times.find(|at| at <= now).map_or(0, |at| unix_ms(&at))
 }
 
-fn unix_ms(at: &Zoned) -> u64 {
+fn unix_ms(at: &ZonedDateTime) -> u64 {
     at.timestamp().as_millisecond().try_into().unwrap_or(0)
 }
 
 /// A Unix time in `zone`. One beyond the year 9999 becomes 1970.
-pub fn local_time(unix_ms: u64, zone: &TimeZone) -> Zoned {
+pub fn local_time(unix_ms: u64, zone: &TimeZone) -> ZonedDateTime {
     let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    at.unwrap_or_default().to_zoned(zone.clone())
+    at.unwrap_or_default().to_zoned_datetime(zone.clone())
 }
 
 /// The schedule of one node's digests.

@@ -85,7 +85,7 @@ async fn run_connection(
     sender: &EventSender,
     was_connected: &mut bool,
     is_outdated: &impl Fn() -> bool,
-) -> Result<std::convert::Infallible, WardenConnectionError> {
+) -> Result<!, WardenConnectionError> {
     let connection = connect_with_keep_alive(socket, ANSWER_TIMEOUT).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
 

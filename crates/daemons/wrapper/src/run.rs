@@ -175,7 +175,7 @@ pub(crate) async fn run_probe_instead(job: &TickJob) -> Option<TickOutcome> {
     Some(TickOutcome::Finished(FinishedTick::without_run(report).into()))
 }
 
-fn wall_clock(zone: TimeZone) -> jiff::Zoned {
+fn wall_clock(zone: TimeZone) -> jiff::ZonedDateTime {
     let seconds = i64::try_from(zeta_bft_host::clock::since_unix_epoch().as_secs()).unwrap_or(0);
-    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(zone)
+    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned_datetime(zone)
 }

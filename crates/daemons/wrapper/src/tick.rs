@@ -16,7 +16,6 @@ use crate::run::{self, FinishedTick, TickOutcome, brief};
 use crate::schedule::{ScheduleDecision, TickSchedule, login};
 use crate::{WrapperConfig, orders, private_tmp, repair_query};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -90,7 +89,7 @@ impl TickPipeline {
         let cancelling = async {
             job.unless_stopped(interruption).await;
             cancel.send_replace(true);
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let mut cancellable = TickJob { stopped: cancelled, ..job.clone() };
         let completed = tokio::select! {

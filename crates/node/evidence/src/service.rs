@@ -8,7 +8,6 @@ use crate::collect::{Evidence, collect};
 use crate::{document, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -108,7 +107,7 @@ fn socket_path(paths: &Paths) -> PathBuf {
 }
 
 /// Serves evidence to the agents and root on the collector's socket. Nothing is collected until one of them asks.
-pub async fn serve(settings: Arc<Settings>) -> Infallible {
+pub async fn serve(settings: Arc<Settings>) -> ! {
     let listener = loop {
         match listen(&socket_path(&settings.paths), 0o666) {
             Ok(listener) => break listener,

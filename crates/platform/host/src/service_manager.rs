@@ -2,7 +2,6 @@
 
 use crate::text;
 use sd_notify::NotifyState;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -85,8 +84,8 @@ pub fn is_awaiting_readiness() -> bool {
 }
 
 /// Sends systemd's watchdog a keep-alive twice per watchdog interval, if a watchdog is set. Never returns.
-pub async fn feed_watchdog() -> Infallible {
-    let Some(interval) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
+pub async fn feed_watchdog() -> ! {
+    let Some(interval) = sd_notify::watchdog_enabled() else { std::future::pending().await };
     let mut timer = tokio::time::interval(interval / 2);
     loop {
         timer.tick().await;

@@ -26,7 +26,7 @@ use super::tail::StreamTail;
 use super::usage::TokenUsage;
 use super::work::{self, WorkShortfall};
 use super::{cause, remedy, resume};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_published::wrapper_notes::LoginFault;
@@ -73,7 +73,7 @@ pub struct Classifier<'a> {
 
 /// Classifies a tick of a command that is not a known CLI. `now` is the tick's end; its time zone is used to parse
 /// quota reset times.
-pub fn classify(tick: FinishedRun<'_>, patterns: &[FaultPattern], now: &Zoned) -> TickClassification {
+pub fn classify(tick: FinishedRun<'_>, patterns: &[FaultPattern], now: &ZonedDateTime) -> TickClassification {
     Classifier { adapter: None, runs_cli: false, expects_json: false, patterns }
         .classify_plain_command(tick, now)
         .classification
@@ -101,7 +101,13 @@ impl<'a> Classifier<'a> {
     }
 
     /// Classifies a tick. `now` is the tick's end; its time zone is used to parse quota reset times.
-    pub fn classify(&self, capture: &OutputCapture, ended: ProcessEnd, duration: Duration, now: &Zoned) -> TickReport {
+    pub fn classify(
+        &self,
+        capture: &OutputCapture,
+        ended: ProcessEnd,
+        duration: Duration,
+        now: &ZonedDateTime,
+    ) -> TickReport {
         let tick = capture.to_finished_run(ended, duration);
         let succeeded = matches!(capture.last_event, Some(CliEvent::Succeeded))
             || (ended == ProcessEnd::Exited(0) && capture.is_cancelled_after_answer());
@@ -140,7 +146,7 @@ impl<'a> Classifier<'a> {
     }
 
     /// Classifies a tick by the fault patterns and the exit status alone, with no knowledge of any CLI.
-    fn classify_plain_command(&self, tick: FinishedRun<'_>, now: &Zoned) -> TickReport {
+    fn classify_plain_command(&self, tick: FinishedRun<'_>, now: &ZonedDateTime) -> TickReport {
         if let Some(report) = match_patterns(self.patterns.iter(), tick, &tick.stdout.lines(), now) {
             return report;
         }
@@ -158,7 +164,7 @@ impl<'a> Classifier<'a> {
         adapter: &CliAdapter,
         capture: &OutputCapture,
         tick: FinishedRun<'_>,
-        now: &Zoned,
+        now: &ZonedDateTime,
     ) -> TickReport {
         let Some(shortfall) = adapter.format.and_then(|format| capture.work.find_shortfall(format)) else {
             // Some CLIs report success even when an API error cut the answer short. For those, look for the error on
@@ -210,7 +216,7 @@ impl<'a> Classifier<'a> {
         adapter: &CliAdapter,
         capture: &OutputCapture,
         tick: FinishedRun<'_>,
-        now: &Zoned,
+        now: &ZonedDateTime,
     ) -> TickReport {
         let event = capture.last_event.as_ref();
         let lacks_json = self.expects_json && event.is_none();
@@ -291,7 +297,7 @@ impl<'a> Classifier<'a> {
         event: Option<&CliEvent>,
         error: Option<&CliError>,
         mut tick: FinishedRun<'_>,
-        now: &Zoned,
+        now: &ZonedDateTime,
     ) -> Option<TickReport> {
         let mut stdout = tick.stdout.lines();
         if event.is_some() {
@@ -407,12 +413,12 @@ fn prefer_account_problem(reason: Option<Reason>, other: impl FnOnce() -> Option
 }
 
 /// Builds an ENVIRONMENT report for `error`. `None` if the error has no external cause.
-fn external_cause_report(adapter: &CliAdapter, error: &CliError, now: &Zoned) -> Option<TickReport> {
+fn external_cause_report(adapter: &CliAdapter, error: &CliError, now: &ZonedDateTime) -> Option<TickReport> {
     cause::external_cause(adapter, error).map(|reason| environment_report(adapter, reason, error, now))
 }
 
 /// Builds an ENVIRONMENT report with this `reason`, and with the time to resume work if `error` names one.
-fn environment_report(adapter: &CliAdapter, reason: Reason, error: &CliError, now: &Zoned) -> TickReport {
+fn environment_report(adapter: &CliAdapter, reason: Reason, error: &CliError, now: &ZonedDateTime) -> TickReport {
     let resume_at = error.text.lines().find_map(|line| resume::parse_resume_time(line, now));
     TickReport::new(
         TickClassification { resume_at, ..reading::environment(reason) },
@@ -551,7 +557,7 @@ fn match_patterns<'a>(
     patterns: impl Iterator<Item = &'a FaultPattern>,
     tick: FinishedRun<'_>,
     stdout: &[String],
-    now: &Zoned,
+    now: &ZonedDateTime,
 ) -> Option<TickReport> {
     let max_lines = match tick.ended {
         ProcessEnd::Exited(0) if tick.printed_bytes() > SHORT_OUTPUT_BYTES => return None,

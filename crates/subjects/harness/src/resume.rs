@@ -6,7 +6,7 @@
 //! * A time within the last minute is treated as now. An earlier time, or one more than [`FURTHEST`] ahead, is ignored.
 
 use super::pattern::Pattern;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::{Date, Time, Weekday};
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
@@ -40,7 +40,7 @@ static TIME: Pattern =
 static ZONE: Pattern = Pattern::new(r"(?u-i)^[ ]*(?:\(([A-Za-z_]+(?:/[A-Za-z_+-]+)*)\)|((?-i:[A-Z]{2,5})|Z)\b)");
 
 /// Parses from an error line the time at which the vendor will accept requests again, in Unix seconds.
-pub fn parse_resume_time(line: &str, now: &Zoned) -> Option<u64> {
+pub fn parse_resume_time(line: &str, now: &ZonedDateTime) -> Option<u64> {
     CUE.regex().captures_iter(line).take(8).find_map(|cue| {
         // The time follows a cue such as "try again", after any punctuation and filler words.
         let after_cue = &line[cue.get(0)?.end()..];
@@ -54,7 +54,7 @@ pub fn parse_resume_time(line: &str, now: &Zoned) -> Option<u64> {
 
 /// Validates `at`, the Unix time in seconds at which a vendor says its quota resets. A time within the last minute
 /// becomes `now`. Returns `None` for an earlier time, or one more than [`FURTHEST`] ahead.
-pub(super) fn validate_resume_time(at: i64, now: &Zoned) -> Option<u64> {
+pub(super) fn validate_resume_time(at: i64, now: &ZonedDateTime) -> Option<u64> {
     let now = now.timestamp().as_second();
     let wait = at.checked_sub(now)?;
     if wait <= -CURRENT_MINUTE || wait.unsigned_abs() > FURTHEST.as_secs() {
@@ -65,7 +65,7 @@ pub(super) fn validate_resume_time(at: i64, now: &Zoned) -> Option<u64> {
 
 /// Parses the timestamp, duration or calendar time at the start of `text`, and converts it to Unix seconds. With
 /// `bare_seconds`, a plain number is a wait in seconds.
-fn parse_unix_time(text: &str, bare_seconds: bool, now: &Zoned) -> Option<i64> {
+fn parse_unix_time(text: &str, bare_seconds: bool, now: &ZonedDateTime) -> Option<i64> {
     if let Some(found) = RFC_3339.regex().find(text) {
         let written = found.as_str().replace("UTC", "Z").replace("Z ", "Z").replace(" Z", "Z").replace(" +", "+");
         return written.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_second);
@@ -115,7 +115,7 @@ fn parse_duration_seconds(mut text: &str) -> Option<i64> {
 
 /// Parses `3pm`, `Oct 9 at 5pm`, `Monday, 15:30 UTC` or `tomorrow at 3 am (Europe/Berlin)`, and returns its next
 /// occurrence in Unix seconds.
-fn parse_calendar_time(text: &str, now: &Zoned) -> Option<i64> {
+fn parse_calendar_time(text: &str, now: &ZonedDateTime) -> Option<i64> {
     enum Day {
         Any,
         Tomorrow,
@@ -164,8 +164,8 @@ fn parse_calendar_time(text: &str, now: &Zoned) -> Option<i64> {
         None => now.time_zone().clone(),
     };
     let today = now.with_time_zone(zone.clone()).date();
-    let time_on = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
-    let is_upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > now.timestamp().as_second();
+    let time_on = |date: Date| zone.to_zoned_datetime(date.to_datetime(time)).ok();
+    let is_upcoming = |at: &ZonedDateTime| at.timestamp().as_second() + CURRENT_MINUTE > now.timestamp().as_second();
 
     let at = match day {
         Day::Any => time_on(today).filter(is_upcoming).or_else(|| time_on(today.tomorrow().ok()?)),

@@ -20,8 +20,8 @@ use zeta_bft_core::protocol::evidence::Reason::{self, *};
 const NOW: u64 = 1_767_608_910;
 const SUCCESS: &str = "{\"type\":\"result\",\"subtype\":\"success\"}\n";
 
-fn now() -> jiff::Zoned {
-    jiff::Timestamp::from_second(NOW.cast_signed()).unwrap().to_zoned(jiff::tz::TimeZone::UTC)
+fn now() -> jiff::ZonedDateTime {
+    jiff::Timestamp::from_second(NOW.cast_signed()).unwrap().to_zoned_datetime(jiff::tz::TimeZone::UTC)
 }
 
 fn read_with(classifier: Classifier<'_>, ended: ProcessEnd, stdout: &str, stderr: &str) -> TickReport {

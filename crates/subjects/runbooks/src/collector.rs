@@ -12,7 +12,6 @@ use crate::command;
 use crate::node::{POLL_INTERVAL, RunbookContext};
 use crate::settings::RunbookSettings;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -50,7 +49,7 @@ pub(crate) fn read_results(paths: &Paths, request: &BallotRequest) -> Option<Che
 
 /// The collector's main loop: runs the checks that the warden's requests for ballots need, publishes their results, and
 /// starts the `remember` commands that are due, one at a time.
-pub async fn run(context: RunbookContext, log_reader: Option<Arc<LogReader>>) -> Infallible {
+pub async fn run(context: RunbookContext, log_reader: Option<Arc<LogReader>>) -> ! {
     let mut checkers = Vec::<PreconditionChecker>::new();
     let mut published = Vec::new();
     let mut error_log = LogThrottle::default();

@@ -25,6 +25,7 @@ use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::TlsMaterial;
+use zeta_bft_net::grpc::tls::crypto_provider;
 use zeta_bft_net::grpc::tls::issue::{CA_LIFE, CertificateAuthority, LEAF_LIFE, Validity};
 use zeta_bft_net::grpc::tls::{
     ExpectedServer, HandshakeOutcome, InspectorName, KeyHolder, TcpServer, TlsConnectError, TlsIdentity, TlsPaths,
@@ -235,13 +236,13 @@ impl ServerCertVerifier for AcceptAnyServer {
         Ok(HandshakeSignatureValid::assertion())
     }
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
 /// A client that presents the given key and certificate, or none.
 fn client(shown: Option<(&SigningKey, &str)>, versions: &[&'static rustls::SupportedProtocolVersion]) -> ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto_provider();
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions).unwrap();
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyServer));
     let mut config = match shown {
@@ -320,7 +321,7 @@ async fn a_certificate_without_its_private_key_is_refused() {
         let key = rustls::crypto::ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(pkcs8.concat())).unwrap();
         let chain = vec![CertificateDer::from_pem_slice(liors.as_bytes()).unwrap()];
         let pair = rustls::sign::SingleCertAndKey::from(rustls::sign::CertifiedKey::new(chain, key));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(ONLY_13)
             .unwrap()

@@ -3,9 +3,9 @@ use crate::settings::CommandSettings;
 use crate::settings::DestinationAddress;
 use Destination::{Alertmanager, Discord, Heartbeat, Ntfy, PagerDuty, Program, Slack, Telegram, Webhook};
 
-fn berlin(time: &str) -> Zoned {
+fn berlin(time: &str) -> ZonedDateTime {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-    time.parse::<jiff::civil::DateTime>().unwrap().to_zoned(zone).unwrap()
+    time.parse::<jiff::civil::DateTime>().unwrap().to_zoned_datetime(zone).unwrap()
 }
 
 fn settings(time: &str, destinations: &[Destination]) -> PageSettings {

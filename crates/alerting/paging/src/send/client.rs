@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_host::{clock, files};
+use zeta_bft_net::grpc::tls::crypto_provider;
 use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, connect, read_body};
 
 const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
@@ -154,7 +155,7 @@ fn tls_connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String
         None => {}
     }
 
-    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = rustls::ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())

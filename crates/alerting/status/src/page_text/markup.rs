@@ -24,7 +24,7 @@ fn unquoted_characters(text: &str) -> impl Iterator<Item = (usize, char)> {
 pub(super) fn command_ranges(text: &str) -> Vec<Range<usize>> {
     let backticks: Vec<_> =
         unquoted_characters(text).filter(|(_, character)| *character == '`').map(|(at, _)| at).collect();
-    let spans = backticks.chunks_exact(2).map(|pair| pair[0]..pair[1] + 1);
+    let spans = backticks.as_chunks().0.iter().map(|[open, close]| *open..close + 1);
     spans.filter(|span| is_command(&text[span.start + 1..span.end - 1])).collect()
 }
 

@@ -9,7 +9,6 @@
 //! * If the policy cannot be compiled, no repair runs.
 
 use super::{CompiledPolicy, VERSION};
-use std::convert::Infallible;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -116,7 +115,7 @@ pub fn is_saved(paths: &Paths) -> bool {
 
 /// Keeps the saved copy of the configuration up to date. Calls `save` at once, and again after each change unless
 /// `is_saved` finds the copy current. Both the executor and `zeta-bft up` run this.
-pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
+pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> ! {
     let mut changes = ConfigChanges::watch(paths.clone());
     let mut is_first_pass = true;
     let mut is_failing = false;

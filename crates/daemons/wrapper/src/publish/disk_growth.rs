@@ -6,7 +6,6 @@
 use crate::WrapperConfig;
 use crate::disks::DiskMonitor;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -33,7 +32,7 @@ const FILE_WEIGHT_BYTES: u64 = 4096;
 
 /// Publishes the free space and the growth of the persona's files until this future is dropped. It works on a detached
 /// thread, so that a long listing or a hung mount does not delay the wrapper's exit.
-pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<DiskMonitor>) -> Infallible {
+pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<DiskMonitor>) -> ! {
     let (_running, dropped) = mpsc::channel();
     if !disks.roots.is_empty() {
         let config = config.clone();
@@ -61,7 +60,7 @@ impl ListingBaseline {
 }
 
 /// Samples the file systems and publishes what is due, in a loop. Returns when the sender of `dropped` is gone.
-fn poll_until_dropped(config: &WrapperConfig, disks: &DiskMonitor, dropped: &Receiver<Infallible>) {
+fn poll_until_dropped(config: &WrapperConfig, disks: &DiskMonitor, dropped: &Receiver<!>) {
     let mut baseline: Option<ListingBaseline> = None;
     let mut is_growth_published = false;
     let mut next_report_at = clock::now();

@@ -11,7 +11,6 @@ use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use crate::status::MAX_INTERVAL_MS;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
@@ -41,7 +40,7 @@ pub(super) async fn run(
     settings: &FleetSettings,
     own_key: PublicKey,
     findings: watch::Sender<Option<EtcdFindings>>,
-) -> Infallible {
+) -> ! {
     let mut down_since = BTreeMap::<String, Timestamp>::new();
     let mut was_restricted = false;
     loop {

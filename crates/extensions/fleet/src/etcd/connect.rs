@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
 use zeta_bft_host::files;
+use zeta_bft_net::grpc::tls::crypto_provider;
 
 /// A failed etcd call. The outcome of a failed write is unknown: the write may still commit.
 #[derive(Debug, thiserror::Error)]
@@ -64,11 +65,10 @@ impl EtcdCredential {
         let key = PrivateKeyDer::from_pem_slice(&zeroize::Zeroizing::new(read_credential_file(&self.key)?))
             .map_err(|error| credential_error(&self.key, error))?;
 
-        let mut config =
-            rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                .with_safe_default_protocol_versions()
-                .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))
-                .map_err(|error| credential_error(&self.key, error))?;
+        let mut config = rustls::ClientConfig::builder_with_provider(crypto_provider())
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))
+            .map_err(|error| credential_error(&self.key, error))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)

@@ -10,6 +10,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use zeta_bft_core::protocol::signing::signed_bytes;
 use zeta_bft_host::files;
+use zeta_bft_net::grpc::tls::crypto_provider;
 
 /// The common name of the CA that `fleet init` makes.
 pub(crate) fn authority_name(cluster: &str) -> String {
@@ -39,7 +40,7 @@ impl TrustAnchor {
         let (signature, payload) = std::str::from_utf8(value).ok()?.split_once('\n')?;
         let signature = data_encoding::HEXLOWER.decode(signature.as_bytes()).ok()?;
 
-        let schemes = rustls::crypto::ring::default_provider().signature_verification_algorithms.mapping;
+        let schemes = crypto_provider().signature_verification_algorithms.mapping;
         let (_, ecdsa) = schemes.iter().find(|(name, _)| *name == rustls::SignatureScheme::ECDSA_NISTP256_SHA256)?;
         ecdsa
             .first()?
@@ -73,7 +74,7 @@ impl TrustAnchor {
     fn verify_client_certificate(&self, certificate: &CertificateDer<'_>) -> Option<()> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.der.clone()).ok()?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let verifier =
             rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
         let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::since_unix_epoch());

@@ -161,10 +161,7 @@ impl UnitObserver {
     }
 
     /// Processes D-Bus signals and requests until the connection is lost or the event receiver is dropped.
-    pub(super) async fn run(
-        &mut self,
-        requests: &mut mpsc::Receiver<ObserverRequest>,
-    ) -> Result<std::convert::Infallible, BusError> {
+    pub(super) async fn run(&mut self, requests: &mut mpsc::Receiver<ObserverRequest>) -> Result<!, BusError> {
         loop {
             self.look_for_new_conflicts().await?;
             self.read_stale_units().await?;

@@ -28,6 +28,7 @@ pub mod server;
 pub use client::TlsConnectError;
 pub use files::{TlsMaterial, TlsMaterialError, TlsPaths};
 pub use identity::{TlsIdentity, TlsKeyError};
+pub use judge::crypto_provider;
 pub use server::{TcpServer, calling_key_holder, serve};
 
 use std::fmt;

@@ -3,17 +3,17 @@
 use crate::*;
 use jiff::civil::date;
 use jiff::tz::TimeZone;
-use jiff::{ToSpan as _, Zoned};
+use jiff::{ToSpan as _, ZonedDateTime};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
 /// The current time in these tests: Thursday, 27 June 2024, 12:00 in Berlin (10:00 UTC).
-fn now() -> Zoned {
+fn now() -> ZonedDateTime {
     let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-    date(2024, 6, 27).at(12, 0, 0, 0).to_zoned(berlin).unwrap()
+    date(2024, 6, 27).at(12, 0, 0, 0).to_zoned_datetime(berlin).unwrap()
 }
 
-fn unix(at: &Zoned) -> Option<u64> {
+fn unix(at: &ZonedDateTime) -> Option<u64> {
     u64::try_from(at.timestamp().as_second()).ok()
 }
 
@@ -300,10 +300,13 @@ fn quota_reset_times_are_parsed_in_each_known_format() {
         ("resets Jun 29, 5:15pm", at(29, 17, 15)),
         (
             "try again at Jul 1st, 2024 3:04 PM.",
-            unix(&date(2024, 7, 1).at(15, 4, 0, 0).to_zoned(now().time_zone().clone()).unwrap()),
+            unix(&date(2024, 7, 1).at(15, 4, 0, 0).to_zoned_datetime(now().time_zone().clone()).unwrap()),
         ),
         ("resets Saturday at 9am", at(29, 9, 0)),
-        ("resets Thursday, 9:00", unix(&date(2024, 7, 4).at(9, 0, 0, 0).to_zoned(now().time_zone().clone()).unwrap())),
+        (
+            "resets Thursday, 9:00",
+            unix(&date(2024, 7, 4).at(9, 0, 0, 0).to_zoned_datetime(now().time_zone().clone()).unwrap()),
+        ),
         ("try again tomorrow", None),
         ("resets tomorrow at 8am", at(28, 8, 0)),
         ("try again in 2 hours 5 minutes", after(2.hours().minutes(5))),

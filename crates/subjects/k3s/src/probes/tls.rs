@@ -27,6 +27,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 use zeta_bft_host::files::read_regular;
+use zeta_bft_net::grpc::tls::crypto_provider;
 
 /// Maximum size of a CA, certificate, key or token file, in bytes.
 const MAX_FILE_BYTES: u64 = 256 * 1024;
@@ -175,7 +176,7 @@ impl IdentityLoader {
             return Err(file_error(&self.ca, &"the file contains no certificate"));
         }
 
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
         let verifier = PinnedVerifier(webpki.map_err(|error| file_error(&self.ca, &error))?);
         let builder = ClientConfig::builder_with_provider(provider)

@@ -201,7 +201,7 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
     for &kind in Cause::ALL.iter().filter(|kind| !kind.is_health() && **kind != Cause::UncleanBoot) {
         let error = Problem::new(kind, Severity::Error, "text", "next step");
-        let about_subject = Some(error.clone().with_subject("otto")).filter(|_| kind != Cause::NoQuorum);
+        let about_subject = (kind != Cause::NoQuorum).then(|| error.clone().with_subject("otto"));
         for error in about_subject.into_iter().chain([error]) {
             assert_eq!(notices_for(&[(301, Some(error.clone()))]).len(), 1, "{error:?}");
             assert_eq!(notices_for(&[(3901, Some(error.clone()))]).len(), 2, "{error:?}");

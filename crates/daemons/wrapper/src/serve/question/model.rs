@@ -116,7 +116,7 @@ impl ModelClient {
 
         // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
         let report =
-            self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
+            self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::ZonedDateTime::default());
         let has_succeeded =
             run.ended == ProcessEnd::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
         if has_succeeded

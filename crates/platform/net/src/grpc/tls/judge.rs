@@ -13,9 +13,9 @@ use rustls::{
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-/// The shared `ring` crypto provider. It supports several signature algorithms, but only Ed25519 is used: a peer's key
-/// must be pinned, and all pinned keys are Ed25519.
-pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
+/// The crypto provider of all TLS. Between agents only Ed25519 is used, because all pinned keys are of that kind.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc-rs would add a large C build")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
     Arc::clone(&PROVIDER)

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
+use zeta_bft_net::grpc::tls::crypto_provider;
 
 /// How the server responds to one request.
 #[derive(Clone)]
@@ -82,7 +83,7 @@ pub(crate) fn config_with_stolen(chain: &Leaf, key: &Leaf) -> ServerConfig {
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    crypto_provider()
 }
 
 fn builder() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {

@@ -154,7 +154,7 @@ fn explained(fault: PodFault, events: &[PodEvent]) -> String {
         uid: "1".into(),
         events_since: Some(START + 100),
         container: Some("web".into()),
-        message: Some(r#"Back-off pulling image "web""#.into()).filter(|_| fault == PodFault::ImagePull),
+        message: (fault == PodFault::ImagePull).then(|| r#"Back-off pulling image "web""#.into()),
         ..FailingPod::new("web-1".into(), fault, "fails".into())
     };
     let mut report = PodReport::default();
