@@ -1,10 +1,8 @@
-# What zeta-bft may ask the API server, and nothing else: is it alive, is it ready, which version, is this node Ready, and
-# where is the Service `kubernetes`. It reads no other object, watches nothing, and changes nothing.
+# What zeta-bft may ask the API server, and nothing else: is it alive, is it ready, which version, which Nodes are Ready,
+# and where is the Service `kubernetes`. It reads no other object, watches nothing, and changes nothing.
 #
 # k3s applies it from /var/lib/rancher/k3s/server/manifests/zeta-bft.yaml on any one server; the whole cluster then has it.
 # The group is the O= of the certificates that `mint-credential` beside this file makes, one for each node.
-#
-# A rule cannot say "the node of the same name as who asks": each node may get any node's object, by its name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -14,7 +12,7 @@ rules:
     verbs: ["get"]
   - apiGroups: [""]
     resources: ["nodes"]
-    verbs: ["get"]
+    verbs: ["get", "list"]
   - apiGroups: ["", "discovery.k8s.io"]
     resources: ["services", "endpointslices"]
     resourceNames: ["kubernetes"]

@@ -47,14 +47,16 @@ let
   nodeName = value [ "node-name" ];
 
   firstItem = list: head (builtins.split "," list);
-  # The first address of an IPv4 or a shortened IPv6 network.
-  firstAddress = network:
+  # An address of an IPv4 or a shortened IPv6 network, by its last part in each notation.
+  addressIn = network: ipv4Part: ipv6Part:
     let
       ipv4 = match "([0-9.]+)[.]0/[0-9]+" network;
       ipv6 = match "([0-9a-fA-F:]+::)/[0-9]+" network;
     in
-    lib.optional (ipv4 != null) "${head ipv4}.1" ++ lib.optional (ipv6 != null) "${head ipv6}1";
+    lib.optional (ipv4 != null) "${head ipv4}.${ipv4Part}" ++ lib.optional (ipv6 != null) "${head ipv6}${ipv6Part}";
   serviceNetwork = head (map firstItem (values [ "service-cidr" ]) ++ [ "10.43.0.0/16" ]);
+  podNetwork = head (map firstItem (values [ "cluster-cidr" ]) ++ [ "10.42.0.0/16" ]);
+  dnsServers = map firstItem (values [ "cluster-dns" ]) ++ addressIn serviceNetwork "10" "a";
   advertised = values [ "advertise-address" ] ++ values [ "node-external-ip" ] ++ nodeIPs;
 in
 {
@@ -67,7 +69,9 @@ in
     if port == null || value [ "bind-address" ] != null || isSet "disable-apiserver" then null
     else "https://${if isIPv6 then "[::1]" else "127.0.0.1"}:${port}";
   # The cluster address of the `kubernetes` Service, and this server's endpoint of it.
-  serviceAddresses = firstAddress serviceNetwork ++ lib.optional (!isAgent && advertised != [ ]) (firstItem (head advertised));
+  serviceAddresses = addressIn serviceNetwork "1" "1" ++ lib.optional (!isAgent && advertised != [ ]) (firstItem (head advertised));
+  # The pod network, and the cluster address of the DNS server. A worker gets both from its server, so it has the defaults here.
+  dnsAddresses = lib.optionals (!isSet "disable-agent" && dnsServers != [ ]) [ podNetwork (head dnsServers) ];
   kubeconfigMode = value [ "write-kubeconfig-mode" ];
   kubeconfigGroup = value [ "write-kubeconfig-group" ];
   hasAgent = !isSet "disable-agent";

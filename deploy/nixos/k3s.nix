@@ -67,12 +67,8 @@ in
     roll-back-k3s = { };
     roll-back-k3s-minor = { };
     roll-back-k3s-previous = { };
-    restore-token = { };
     roll-back-token = { };
-    restore-node-password = { };
-    reset-certificate-cache = { };
     delete-flannel-link = { };
-    clear-cni-cache = { };
     raise-inotify-limits = { };
   };
 

@@ -47,6 +47,7 @@ let
   };
   runbook = types.submodule {
     options = {
+      enabled = nullable types.bool "Whether it is on. `false` turns off one that a guarded k3s has by default.";
       subject = nullable types.str "The subject that the runbook repairs.";
       description = nullable types.str "One line that says what it does.";
       check = nullable strings "The read-only precondition. Exit status 0 means true, 1 false, and anything else unknown.";
@@ -155,6 +156,7 @@ let
       pod_namespaces = nullable strings "k3s: namespaces in which to watch this node's pods, besides `kube-system`. `*` means all.";
       pod_logs = nullable types.bool "k3s: whether pages quote the last error in a watched pod's log. Everyone who reads a page sees it.";
       ignored_workloads = nullable strings "k3s: failing pods not to report, as `NAMESPACE` or `NAMESPACE/KIND/NAME`.";
+      ignored_nodes = nullable strings "k3s: the Nodes about which a server does not warn. `*` matches any text.";
       sandbox_warning = nullable types.bool "k3s: whether to page when the kubelet cannot create pod sandboxes.";
       faults = nullable (types.listOf toml.type) "k3s: your own fault rules, which are tried before the built-in ones.";
       ignored_faults = nullable strings "k3s: built-in fault rules to turn off.";
@@ -211,12 +213,9 @@ in
     safeRunbooks = mkEnableOption "the built-in runbooks that are safe on any node, as `zeta-bft guard k3s --safe-runbooks` does";
     personaKubeconfig = mkEnableOption
       "a read-only kubeconfig for the personas, without Secrets or logs. A server creates its own";
-    dnsAllow = mkOption {
-      type = networks;
-      default = [ ];
-      example = [ "10.42.0.0/16" "10.43.0.10" ];
-      description = "The pod network and the cluster's DNS address, for the DNS probe. The agents may then reach every pod, on any port.";
-    };
+    probeDns = option types.bool true "Whether to probe the cluster's DNS. The agents may then reach every pod, on any port.";
+    dnsAllow = derived networks k3sFlags.dnsAddresses "k3s's --cluster-cidr and --cluster-dns, or their defaults"
+      "The pod network and the cluster's DNS address, which `probeDns` opens to the agents.";
     otherServers = mkOption {
       type = strings;
       default = [ ];

@@ -18,7 +18,9 @@ let
   probePrograms = builtins.filter (path: !hasPrefix builtins.storeDir path && !hasPrefix "/run/current-system/" path)
     (lib.concatLists (mapAttrsToList (_: s: optionals ((s.probe.exec or [ ]) != [ ]) [ "${builtins.head s.probe.exec}" ]) cfg.subjects));
 
-  agentPeers = farServers ++ optionals k3s.enable (node.k3sFlags.serviceAddresses ++ k3s.dnsAllow) ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
+  ignoredFaults = let names = cfg.subjects.k3s.ignored_faults or null; in optionals (names != null) names;
+  dnsAddresses = optionals (k3s.probeDns && !builtins.elem "cluster-dns" ignoredFaults) k3s.dnsAllow;
+  agentPeers = farServers ++ optionals k3s.enable (node.k3sFlags.serviceAddresses ++ dnsAddresses) ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
 
   # The addresses of the other nodes' API servers that the agents probe, and of a worker's own server.
   farServers =
@@ -64,9 +66,10 @@ let
     if file == null then line else "page-${name}:${file}";
 
   # The programs that the k3s runbooks use. Checks find k3s in the system profile, so that its upgrade restarts no daemon.
-  checkPath = optionals (cfg.runbooks != { }) (cfg.rungPath
+  hasRunbooks = cfg.runbooks != { } || k3s.enable;
+  checkPath = optionals hasRunbooks (cfg.rungPath
     ++ (with pkgs; [ bash coreutils diffutils findutils gawk gnugrep gnused iproute2 util-linux config.systemd.package ]));
-  runbookPath = checkPath ++ optional (cfg.runbooks != { } && config.services.k3s.enable or false) config.services.k3s.package;
+  runbookPath = checkPath ++ optional (hasRunbooks && config.services.k3s.enable or false) config.services.k3s.package;
 
   steps = {
     "zeta-bft-rung@" = service "zeta-bft-rung@.service" (_: {

@@ -42,6 +42,10 @@ let
     heartbeat_interval = cfg.page.heartbeatInterval;
   });
   # `severities` and `digest` need no destination. Any other option does, and check-config refuses the table without one.
+  withDnsSwitch = s: s // optionalAttrs (s.kind == "k3s" && !cfg.k3s.probeDns) {
+    ignored_faults = lib.unique (lib.optionals (s.ignored_faults != null) s.ignored_faults ++ [ "cluster-dns" ]);
+  };
+
   hasPageTable = cfg.page != null && (pageTable != { } || cfg.page.path != [ ] || without null cfg.page.secrets != { });
 in
 {
@@ -55,7 +59,7 @@ in
 }
 // optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
 // optionalAttrs (cfg.ignoredUnits != [ ]) { ignored_units = cfg.ignoredUnits; }
-// optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
+// optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: s: subject (withDnsSwitch s)) cfg.subjects; }
 // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
 // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
 // optionalAttrs (cfg.page != null) {

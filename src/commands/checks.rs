@@ -93,9 +93,10 @@ async fn run_checks(settings: Arc<Settings>) -> ! {
 
     // With `[diagnosis]`, the log reaches the models in the evidence document instead.
     let reads_logs = settings.diagnosis.is_none();
+    let copying = settings.copying_runbooks.clone();
     let reader: Arc<LogReader> = Arc::new(move |subject| {
         let settings = Arc::clone(&settings);
         Box::pin(async move { zeta_bft_evidence::recent_log(&settings, subject.as_str()).await })
     });
-    collector::run(node, reads_logs.then_some(reader)).await
+    collector::run(node, copying, reads_logs.then_some(reader)).await
 }

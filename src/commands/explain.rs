@@ -307,7 +307,8 @@ struct ExplanationJson<'a> {
     report: &'a SubjectReport,
 }
 
-/// Renders the conclusion: the summary, the labelled details below it, and the warnings.
+/// Renders the conclusion: the summary, the labelled details below it, and the warnings. If the subject itself works,
+/// its warnings come first, except for notices.
 fn render_conclusion(
     explanation: &Explanation,
     report: &SubjectReport,
@@ -315,19 +316,26 @@ fn render_conclusion(
     terminal: Terminal,
 ) -> String {
     let health = report.response.assessment.health;
+    let (leading, others): (Vec<_>, Vec<_>) =
+        warnings.iter().partition(|warning| health == Health::Ok && !warning.is_notice());
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary = replace_controls(&explanation.summary).replacen(
         &format!(": {health}"),
         &format!(": {}", terminal.paint_status_word(health)),
         1,
     );
-    let mut text = terminal.wrap_lines(&summary) + "\n";
+    let mut text = String::new();
+    for warning in leading {
+        text.extend(warning.lines().iter().map(|line| terminal.wrap_lines(&(replace_controls(line) + "\n"))));
+        text.push('\n');
+    }
+    text += &(terminal.wrap_lines(&summary) + "\n");
 
     let details = report.response.lines(clock::unix_ms()).map(|(label, detail)| (label.as_str(), detail));
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field_line(label, &replace_controls(&detail));
     }
-    text + &render_list("Warnings", warnings.iter().flat_map(SubjectWarning::lines), terminal)
+    text + &render_list("Warnings", others.into_iter().flat_map(SubjectWarning::lines), terminal)
 }
 
 /// Renders the sections that follow the conclusion: the log, the ticks, the agents' reports and the past repairs.

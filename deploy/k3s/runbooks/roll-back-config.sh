@@ -27,7 +27,7 @@ has_started_with_changes() {
     ((started > $(written_at "${changed[@]}")))
 }
 
-# $kept/run names the latest run that started with the kept files. It is written whenever that run is seen healthy.
+# $kept/run names the latest run that started with the kept files. It is touched whenever that run is seen healthy.
 remember() {
     local run
     forget_ended_replacements
@@ -35,6 +35,7 @@ remember() {
     [[ $(property ActiveState) == active ]] || return 0
 
     if { [[ $(content "$kept/run") != "$run" ]] || ! covers_components; } && ! has_override roll-back-config; then
+        require_room 0
         select_current_files
         copy_files
 
@@ -51,7 +52,7 @@ remember() {
         mv -T "$kept.new" "$kept"
         keep_store_paths
     fi
-    write "$kept/run" <<<"$run"
+    if [[ $(content "$kept/run") == "$run" ]]; then touch "$kept/run"; else write "$kept/run" <<<"$run"; fi
 }
 
 # The agents judge whether k3s fails. This makes sure that they have judged it with the new configuration.

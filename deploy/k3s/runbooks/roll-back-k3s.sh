@@ -69,13 +69,14 @@ remember() {
     keep_as_previous
     # If the copy fails, the older binary must not count as the last healthy one.
     rm -f "$healthy.stamp" "$healthy"
-    minor_version "$program" | write "$healthy.minor"
     if is_in_store "$program"; then
         add_gc_root "$healthy.gc-root" "$program"
         ln -s "$program" "$healthy"
     else
+        require_room "$(stat -L -c %s "$program")"
         write "$healthy" <"$program"
     fi
+    minor_version "$program" | write "$healthy.minor"
     [[ $before != "$(stamp "$program")" ]] || write "$healthy.stamp" <<<"$before"
 }
 

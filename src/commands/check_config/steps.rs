@@ -37,7 +37,9 @@ pub(super) fn find_problems(settings: &Settings) -> Vec<StepProblem> {
         let problem = check_step(settings, settings.policy.subject(name)?, &rung.action, PERSONA_HINT).err()?;
         Some(problem.with_step_name(&format!("rung {number} of {name}")))
     });
-    problems.chain(settings.runbooks.iter().flat_map(|runbook| check_runbook(settings, runbook))).collect()
+    // A runbook that the file does not name cannot make it invalid.
+    let named = settings.runbooks.iter().filter(|runbook| !runbook.is_default);
+    problems.chain(named.flat_map(|runbook| check_runbook(settings, runbook))).collect()
 }
 
 /// Checks that a runbook's `check`, `run` and `undo` commands could run, and that the agents can see the paths that

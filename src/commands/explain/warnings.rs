@@ -3,7 +3,7 @@
 use zeta_bft_causes::Cause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_report::crash::workloads;
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::{Problem, Severity};
 
 pub(super) struct SubjectWarning {
     problem: Problem,
@@ -25,6 +25,10 @@ pub(super) fn with_logs(paths: &Paths, problems: Vec<Problem>) -> Vec<SubjectWar
 }
 
 impl SubjectWarning {
+    pub(super) fn is_notice(&self) -> bool {
+        self.problem.severity == Severity::Notice
+    }
+
     pub(super) fn lines(&self) -> Vec<String> {
         let log = self.log_line.as_ref().map(|line| format!("    Log: \"{line}\""));
         let error = self.problem.error.as_ref().map(|error| format!("    \"{error}\""));

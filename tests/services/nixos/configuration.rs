@@ -74,6 +74,7 @@ pub const EVERYTHING: &str = r#"{
         pod_namespaces = [ "longhorn-system" ];
         pod_logs = true;
         ignored_workloads = [ "dev" "shop/Job/import" ];
+        ignored_nodes = [ "laptop" ];
         sandbox_warning = false;
         ignored_faults = [ "ping-fails" ];
         ladder = [ { action = "restart"; } { action = "page"; } ];

@@ -83,32 +83,50 @@ fn agents_can_reach_only_localhost_and_the_named_servers() {
     let named =
         with(r#"k3s = { enable = true; otherServers = [ "https://10.0.0.2:6443" "https://[fd00::3]:6443/" ]; };"#);
     let allowed = |node: &Node, unit: &str| node.service(unit)["serviceConfig"]["IPAddressAllow"].clone();
-    assert_eq!(allowed(&named, "zeta-bft-agent@"), json!(["localhost", "10.0.0.2", "fd00::3", "10.43.0.1"]));
+    assert_eq!(
+        allowed(&named, "zeta-bft-agent@"),
+        json!(["localhost", "10.0.0.2", "fd00::3", "10.43.0.1", "10.42.0.0/16", "10.43.0.10"])
+    );
     assert_eq!(named.service("zeta-bft-agent@")["serviceConfig"]["IPAddressDeny"], "any");
     let (k3s, _) = configured(&named);
     assert_eq!(k3s.others, ["10.0.0.2:6443", "[fd00::3]:6443"].map(|address| address.parse().unwrap()));
-    // Agents may also reach the servers in the subject's `others` list. With no servers listed, only localhost and the
-    // `kubernetes` Service are allowed.
+    // Agents may also reach the servers in the subject's `others` list. With no servers listed, only the addresses of
+    // the probes are allowed.
     let own = with(r#"subjects.k3s = { kind = "k3s"; others = [ "https://10.0.0.9:6443" ]; };"#);
     assert_eq!(allowed(&own, "zeta-bft-agent@"), json!(["localhost", "10.0.0.9"]));
-    assert_eq!(allowed(&with("k3s.enable = true;"), "zeta-bft-agent@"), json!(["localhost", "10.43.0.1"]));
-    let with_dns = with(r#"k3s = { enable = true; dnsAllow = [ "10.42.0.0/16" "10.43.0.10" ]; };"#);
-    assert_eq!(allowed(&with_dns, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1", "10.42.0.0/16", "10.43.0.10"]));
+    assert_eq!(
+        allowed(&with("k3s.enable = true;"), "zeta-bft-agent@"),
+        json!(["localhost", "10.43.0.1", "10.42.0.0/16", "10.43.0.10"])
+    );
+    let with_dns = with(r#"k3s = { enable = true; dnsAllow = [ "10.52.0.0/16" ]; };"#);
+    assert_eq!(allowed(&with_dns, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1", "10.52.0.0/16"]));
+    let without_dns = with("k3s = { enable = true; probeDns = false; };");
+    assert_eq!(allowed(&without_dns, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1"]));
+    assert_eq!(configured(&without_dns).0.ignored, ["cluster-dns"]);
     let addressed = node(
         r#"{ services.k3s = { enable = true; extraFlags = "--service-cidr 10.96.0.0/12,fd00:43::/112 --node-ip=10.0.0.5,fd00::5"; };
              zeta.bft = { active = true; k3s.enable = true; }; }"#,
     );
-    assert_eq!(allowed(&addressed, "zeta-bft-agent@"), json!(["localhost", "10.96.0.1", "10.0.0.5"]));
+    assert_eq!(
+        allowed(&addressed, "zeta-bft-agent@"),
+        json!(["localhost", "10.96.0.1", "10.0.0.5", "10.42.0.0/16", "10.96.0.10"])
+    );
     let external = node(
         r#"{ services.k3s = { enable = true; nodeIP = "10.0.0.5"; nodeExternalIP = "192.0.2.5,2001:db8::5"; };
              zeta.bft = { active = true; k3s.enable = true; }; }"#,
     );
-    assert_eq!(allowed(&external, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1", "192.0.2.5"]));
+    assert_eq!(
+        allowed(&external, "zeta-bft-agent@"),
+        json!(["localhost", "10.43.0.1", "192.0.2.5", "10.42.0.0/16", "10.43.0.10"])
+    );
     let worker = node(
         r#"{ services.k3s = { role = "agent"; serverAddr = "https://10.0.0.1:6443"; };
              zeta.bft = { active = true; k3s.enable = true; }; }"#,
     );
-    assert_eq!(allowed(&worker, "zeta-bft-agent@"), json!(["localhost", "10.0.0.1", "10.43.0.1"]));
+    assert_eq!(
+        allowed(&worker, "zeta-bft-agent@"),
+        json!(["localhost", "10.0.0.1", "10.43.0.1", "10.42.0.0/16", "10.43.0.10"])
+    );
     let idle =
         evaluate(r#"{ zeta.bft = { active = true; k3s.otherServers = [ "https://10.0.0.2:6443" ]; }; }"#).unwrap();
     assert!(idle.failed()[0].contains("need zeta.bft.k3s.enable"), "{:?}", idle.failed());

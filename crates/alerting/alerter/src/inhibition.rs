@@ -132,6 +132,9 @@ fn inhibition_time(
         (Cause::FleetStale, Cause::K3sPeer) if may_be_missing_node(context, target) => {
             return Some(K3S_AFTERMATH);
         }
+        (Cause::FleetStale, Cause::NodeNotReady) if is_missing_from_fleet(context, target) => {
+            return Some(K3S_AFTERMATH);
+        }
         // An outage of k3s explains every warning about its node.
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
         (_, Cause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
@@ -159,6 +162,12 @@ fn may_be_missing_node(context: StepContext<'_>, peer: &Condition) -> bool {
     let Some(missing_ms) = latest_ms else { return true };
     let Some(listed_at) = peer.since else { return true };
     listed_at.since(context.now.at_unix_ms(missing_ms)) <= PEER_LISTED_WITHIN
+}
+
+/// Whether the fleet's page names the Node that `warning` is about.
+fn is_missing_from_fleet(context: StepContext<'_>, warning: &Condition) -> bool {
+    let alerts = context.facts.warden.fleet.iter().flat_map(|fleet| &fleet.alerts);
+    alerts.flat_map(|alert| &alert.absences).any(|absence| warning.topic.reason.as_ref() == Some(&absence.node))
 }
 
 /// Whether `topic` is a workload warning about CoreDNS. The key of such a warning is `NAMESPACE/KIND/NAME`.

@@ -99,11 +99,13 @@ causes! {
     PodsUnreadable = "pods_unreadable" =>
         warning(AT_ONCE).from(K3sCheck("some pods are not watched")).listed_as("workload");
     K3sConfig = "k3s_config" => warning(minutes(1)).from(K3sCheck("k3s's configuration has a mistake"));
-    ClusterDns = "cluster_dns" => warning(AT_ONCE).from(K3sCheck("the cluster's DNS does not answer"));
+    ClusterDns = "cluster_dns" => warning(AT_ONCE).from(K3sCheck("the cluster's DNS fails"));
     K3sTunnel = "k3s_tunnel" =>
         warning(AT_ONCE).from(K3sCheck("the tunnel to a k3s server fails")).listed_as("k3s_cluster");
     K3sPeer = "k3s_peer" =>
         warning(AT_ONCE).from(K3sCheck("another k3s server has a problem")).listed_as("k3s_cluster");
+    NodeNotReady = "node_not_ready" =>
+        warning(AT_ONCE).from(K3sCheck("another Node is not Ready")).listed_as("k3s_cluster");
     /// A probe cannot run, or a persona's `when` or `progress` command fails.
     CheckFails = "check_fails" => warning(ERROR_WAIT).from(SubjectCheck("a probe cannot run"));
     /// The subject has neither a process nor a probe, so it counts as healthy whatever happens.

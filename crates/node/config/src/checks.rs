@@ -27,6 +27,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_paging::settings::{PageSettings, parse_digest_time};
+use zeta_bft_runbooks::settings::{K3sSubject, NodeRunbooks, read_runbooks};
 use zeta_bft_settings::duration::ConfigDuration;
 use zeta_bft_settings::merged::{Located, duration_in_range};
 
@@ -75,14 +76,16 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
 
     let k3s = k3s_configs(inputs, &subjects)?;
     let pods = k3s::pod_settings(inputs, k3s.keys())?;
-    let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3sSubject {
+    let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| K3sSubject {
         subject,
         unit: &subjects[subject].unit,
         data_dir: config.data(),
         pod_namespaces: &pods[subject].namespaces,
     }));
-    let runbooks =
-        zeta_bft_runbooks::settings::read_runbooks(&inputs.subtable(|file| Some(&file.runbooks)), &subjects, &guarded)?;
+    // Under `up`, no root service can run the built-in runbooks.
+    let default_subject = if paths.dir().is_none() { guarded.first() } else { None };
+    let NodeRunbooks { enabled: runbooks, copying: copying_runbooks } =
+        read_runbooks(&inputs.subtable(|file| Some(&file.runbooks)), &subjects, &guarded, default_subject)?;
 
     let mut settings = Settings {
         paths: paths.clone(),
@@ -105,6 +108,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         }),
         probes,
         runbooks,
+        copying_runbooks,
         page,
         node_watch: NodeWarningSettings::from_inputs(inputs, paths)?,
         diagnosis,

@@ -74,6 +74,7 @@ pub(super) struct SubjectFragment {
     pub pod_namespaces: MaybeSpanned<Vec<String>>,
     pub pod_logs: MaybeSpanned<bool>,
     pub ignored_workloads: MaybeSpanned<Vec<String>>,
+    pub ignored_nodes: MaybeSpanned<Vec<String>>,
     pub sandbox_warning: MaybeSpanned<bool>,
     pub faults: Option<Vec<FaultFragment>>,
     pub ignored_faults: Option<Vec<Spanned<String>>>,

@@ -18,7 +18,7 @@ pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> MergedTable<K3
     }
     select! {
         role, data_dir, api, ca, credential, node_name, kubelet, kube_proxy, mounts, others, grace, failed_looks, window,
-        pod_namespaces, pod_logs, ignored_workloads, sandbox_warning, faults, ignored_faults
+        pod_namespaces, pod_logs, ignored_workloads, ignored_nodes, sandbox_warning, faults, ignored_faults
     }
 }
 

@@ -49,6 +49,8 @@ pub struct Settings {
     pub probes: BTreeMap<SubjectName, Probe>,
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,
+    /// The runbooks whose copies are saved, whether or not they are on.
+    pub copying_runbooks: Vec<RunbookSettings>,
     pub page: PageSettings,
     pub node_watch: NodeWarningSettings,
     /// `None` if the configuration has no `[diagnosis]` table.

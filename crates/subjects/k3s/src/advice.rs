@@ -3,7 +3,7 @@
 //! * Advice on a fault: what [changed](changes) before it, and how to recover a [`datastore`].
 //! * Warnings about a k3s that may still work: the Node's [`conditions`], a near [`eviction`], failing [`pods`], the
 //!   agents' [`credential`], the cluster's [`dns`], the [`clock`], a [`renamed`] host, and [`unreadable`] sources.
-//! * Warnings about the cluster: a server's [`peers`], and a worker's [`tunnels`].
+//! * Warnings about the cluster: a server's [`peers`] and the other [`nodes`], and a worker's [`tunnels`].
 
 pub mod changes;
 pub mod clock;
@@ -12,6 +12,7 @@ pub(crate) mod credential;
 pub mod datastore;
 pub(crate) mod dns;
 pub(crate) mod eviction;
+pub(crate) mod nodes;
 pub mod observation;
 pub(crate) mod peers;
 pub mod pods;

@@ -16,6 +16,7 @@
 
 pub mod certificates;
 mod containerd;
+pub(crate) mod coredns;
 mod details;
 mod etcd;
 pub(crate) mod etcd_files;

@@ -130,6 +130,12 @@ pub(crate) struct NodeExperience {
     /// Whether the warning about the cluster's DNS is raised.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_dns_down: bool,
+    /// The query for the root zone that has passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upstream_dns: Option<ClusterDns>,
+    /// Whether the warning about that query is raised.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_upstream_dns_down: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held_addresses: Option<pod_network::HeldAddresses>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -185,6 +191,8 @@ pub struct K3sObserver {
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
     pub(crate) config_mistakes: Option<Vec<ConfigMistake>>,
+    /// The unit of the other role, if it is enabled or running too.
+    pub(crate) other_unit: Option<String>,
     restartable: Result<RestartFacts, RestartObjection>,
     has_lost_cni_file: bool,
     /// The sources that the last sample could not read, each with its error.
@@ -240,6 +248,7 @@ impl K3sObserver {
             setup_run: None,
             fingerprint: None,
             config_mistakes: None,
+            other_unit: None,
             restartable: Err(RestartObjection::Unseen),
             has_lost_cni_file: false,
             unreadable_sources: BTreeMap::new(),
@@ -449,9 +458,10 @@ impl K3sObserver {
         self.should_probe_other_servers =
             any_probe_fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL_SECONDS);
 
-        let (conditions, addresses) = status.map(|status| (status.conditions, status.addresses)).unzip();
-        self.network.update(&details, addresses);
+        self.network.update(&details, status.as_ref());
+        let conditions = status.map(|status| status.conditions);
         self.fingerprint = details.fingerprint.take();
+        self.other_unit = details.other_unit.take();
         self.config_mistakes = details.mistakes.take();
         let logged_by = details.run.as_deref().and_then(parse_invocation_id);
         if logged_by == self.last_killed_run {

@@ -14,6 +14,7 @@ use crate::advice::changes::record::StabilityRecord;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, CredentialMonitor};
 use crate::advice::dns::{self as dns_advice, DnsRoute};
+use crate::advice::nodes::{ListedNode, NodeWatch};
 use crate::advice::observation::Observation;
 use crate::advice::peers::PeerMonitor;
 use crate::advice::pods::{PodWatcher, SandboxHealth};
@@ -26,15 +27,14 @@ use crate::decision::classify::{Finding, ObservedUnit};
 use crate::decision::{Decision, DecisionInput, K3sDecider, causes, restart_trial};
 use crate::probes::node::find_condition;
 use crate::probes::peers::{self, MembershipWatch};
+use crate::probes::pod_network;
 use crate::probes::sample::Sample;
 use crate::probes::server_wait::ServerRestartWait;
 use crate::probes::service::{self, ServiceRound};
 use crate::probes::{ApiTarget, FactSource, K3sObserver, NodeExperience, UnitRun};
-use crate::probes::{dns, pod_network};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::lint::ConfigMistake;
 use crate::settings::pods::PodSettings;
-use crate::settings::rules::CLUSTER_DNS_RULE;
 use crate::settings::{ApiCredential, NodeRole, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
@@ -93,9 +93,8 @@ pub struct K3sSampler {
     peers: PeerMonitor,
     server_wait: ServerRestartWait,
     tunnels: TunnelMonitor,
-    dns_prober: dns::DnsProber,
-    dns_reading: Option<dns::DnsReading>,
-    dns_monitor: dns_advice::DnsMonitor,
+    nodes: NodeWatch,
+    dns: dns_advice::DnsWatch,
     pod_network: pod_network::PodNetworkWatch,
     renames: RenameMonitor,
     unreadable: UnreadableSources,
@@ -155,9 +154,8 @@ impl K3sSampler {
             peers: PeerMonitor::new(config.role == NodeRole::Server && !config.others.is_empty()),
             server_wait: ServerRestartWait::default(),
             tunnels: TunnelMonitor::new(config),
-            dns_prober: dns::DnsProber::default(),
-            dns_reading: None,
-            dns_monitor: dns_advice::DnsMonitor::default(),
+            nodes: NodeWatch::default(),
+            dns: dns_advice::DnsWatch::default(),
             pod_network: pod_network::PodNetworkWatch::new(config),
             renames: RenameMonitor::default(),
             unreadable: UnreadableSources::new(config.grace),
@@ -311,16 +309,12 @@ impl K3sSampler {
 
     /// Polls the cluster's DNS, unless the operator ignores that rule, and adds the host's network faults to `sample`.
     fn probe_pod_network(&mut self, sample: &mut Sample) {
-        let last_successful_query = &mut self.experience.dns;
         let facts = &self.observer.network;
-
-        let is_dns_ignored = self.config.ignored.iter().any(|name| name == CLUSTER_DNS_RULE);
-        let dns_query = if is_dns_ignored { None } else { facts.dns.clone().or_else(|| last_successful_query.clone()) };
-        self.dns_reading = dns_query.map(|dns| self.dns_prober.poll(sample.at, dns, last_successful_query));
+        self.dns.poll(sample.at, facts, &self.config.ignored, &mut self.experience);
         self.pod_network.add_host_faults(
             sample,
             facts,
-            self.dns_reading.as_ref(),
+            self.dns.reading.as_ref(),
             self.decider.rule_table(),
             &mut self.experience,
         );
@@ -369,6 +363,7 @@ impl K3sSampler {
         let tunnels = self.tunnels.check(sample);
         board.set_check_result(Cause::K3sTunnel, if is_log_read { tunnels } else { None });
 
+        self.publish_node_warnings(board, sample);
         self.publish_failing_checks(board, sample);
         self.publish_config_warnings(board, sample);
         self.publish_dns_warnings(board, sample);
@@ -379,19 +374,30 @@ impl K3sSampler {
         start_write(board, sample.at);
     }
 
-    /// Updates the warning about the cluster's DNS from the latest query.
+    /// Updates the warnings about the cluster's DNS from the latest queries.
     fn publish_dns_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
-        let Some(reading) = &self.dns_reading else {
-            // The probe is off. If it is turned on again, a failure must last its full time.
-            self.experience.is_dns_down = false;
-            return;
-        };
-
-        let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
+        let facts = &self.observer.network;
+        let backend = facts.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
         let has_peers = self.pod_network.has_peers() || !self.config.others.is_empty();
         let path = if has_peers { DnsRoute::BetweenNodes { backend } } else { DnsRoute::Local };
-        board
-            .set(Cause::ClusterDns, self.dns_monitor.warnings(sample, reading, path, &mut self.experience.is_dns_down));
+        board.set_check_result(Cause::ClusterDns, Some(self.dns.warnings(sample, facts, path, &mut self.experience)));
+    }
+
+    /// On a server, warns about the Nodes that are not Ready. This host's own Nodes and the failing servers in `others`
+    /// have other warnings.
+    fn publish_node_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
+        let ignored = &self.config.ignored_nodes;
+        if self.config.role != NodeRole::Server || !self.has_credential || ignored.iter().any(|name| name == "*") {
+            return;
+        }
+
+        self.nodes.poll(sample, self.observer.api_target());
+        let is_covered = |node: &ListedNode| {
+            let mut servers = self.config.others.iter().filter(|server| node.addresses().any(|ip| ip == server.ip()));
+            self.experience.nodes.contains(node.name())
+                || servers.any(|server| self.peers.will_page_for(*server, &self.experience.peers))
+        };
+        board.set_check_result(Cause::NodeNotReady, self.nodes.warnings(sample.age, ignored, is_covered));
     }
 
     /// Warns about the agent's own checks that cannot run, such as an unreadable log or a blocked probe.
@@ -405,9 +411,10 @@ impl K3sSampler {
         if sample.age.is_some_and(|age| age >= self.config.grace) {
             let has_cilium = self.service_rounds.borrow().as_ref().is_some_and(|round| round.has_cilium);
             warnings.extend(
-                self.dns_reading.as_ref().and_then(|reading| dns_advice::never_answered_notice(reading, has_cilium)),
+                self.dns.reading.as_ref().and_then(|reading| dns_advice::never_answered_notice(reading, has_cilium)),
             );
         }
+        warnings.extend(self.nodes.forbidden_notice());
         warnings.extend(self.credential.absence_warning(sample, self.observer.api_target().node.as_deref()));
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
@@ -519,7 +526,7 @@ impl K3sSampler {
         let changes = self.track_setup_changes(sample, &shown);
         self.log_if_changed(&shown);
 
-        let dns = self.dns_reading.as_ref().and_then(dns_advice::describe_latest_query);
+        let dns = self.dns.reading.as_ref().and_then(dns_advice::describe_latest_query);
         let facts = describe_sample(sample)
             .into_iter()
             .chain(self.service_monitor.describe_latest_answer())
@@ -528,7 +535,7 @@ impl K3sSampler {
         agent.show(
             sample.at,
             Observation {
-                finding: finding_view(&shown, self.observer.unseen()),
+                finding: finding_view(&shown, self.observer.unseen(), self.observer.other_unit.as_deref()),
                 changes,
                 facts,
                 has_only_our_words: false,
@@ -597,12 +604,20 @@ fn describe_sample(sample: &Sample) -> Vec<String> {
     conditions.into_iter().chain(runtime).chain(levels).collect()
 }
 
-/// Converts a finding to the message that `explain` receives.
-fn finding_view(finding: &Finding, read_errors: &[String]) -> LookView {
+/// Converts a finding to the message that `explain` receives. Beside k3s's `other_unit`, any rule may match, and its
+/// advice would mislead.
+fn finding_view(finding: &Finding, read_errors: &[String], other_unit: Option<&str>) -> LookView {
+    let says = match other_unit {
+        Some(unit) if finding.class.is_some() => format!(
+            "{unit} is enabled or running too, and both units need the same ports and files. If this node should not \
+             have that role, run `systemctl disable --now {unit}` before anything else."
+        ),
+        _ => finding.says.clone(),
+    };
     LookView {
         row: finding.row.clone(),
         fault_class: finding.class.map(Known),
-        says: finding.says.clone(),
+        says,
         seen: finding.detail.clone(),
         held_back: finding.withheld.as_ref().map(ToString::to_string),
         unseen: read_errors.to_vec(),

@@ -22,6 +22,15 @@ pub(crate) const ROLL_BACK_ANY_CONFIG: &str = "roll-back-config-any";
 /// disk warning's key begins with its mount point, hence `/`.
 pub(crate) const DISK_WARNING: (Cause, &str) = (Cause::EvictionNear, "/");
 
+/// A healthy state that is saved for runbooks to restore. Several runbooks can share one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SavedCopy {
+    Binary,
+    Configuration,
+    Token,
+    NodePassword,
+}
+
 /// The description of one built-in runbook.
 #[derive(Debug)]
 pub struct CatalogueEntry {
@@ -36,15 +45,17 @@ pub struct CatalogueEntry {
     pub(crate) warning: Option<(Cause, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,
-    /// Whether the runbook has a `remember` command, which saves the healthy state that it restores.
-    pub(crate) has_remember_command: bool,
+    /// What its `remember` command saves, if it has one.
+    pub(crate) copy: Option<SavedCopy>,
     pub(crate) restarts_unit: bool,
     pub(crate) is_preventive: bool,
     pub(crate) needs_operator: bool,
     /// An entry that makes the same repair without the operator. While that applies, this one is not offered.
     pub(crate) yields_to: Option<&'static str>,
-    /// Whether it suits any node: it loses no data, needs no network, and reverts no edit of the configuration.
+    /// Whether `--safe-runbooks` adds it: it loses no data, needs no network, and reverts no edit of the configuration.
     pub is_safe_anywhere: bool,
+    /// Whether it is on without a table. Such a runbook only replaces a file that is already empty or unreadable.
+    pub is_default: bool,
 }
 
 impl CatalogueEntry {
@@ -70,17 +81,17 @@ const REPAIR_DEFAULTS: CatalogueEntry = CatalogueEntry {
     symptom_rules: &[],
     warning: None,
     has_undo: true,
-    has_remember_command: false,
+    copy: None,
     restarts_unit: true,
     is_preventive: false,
     needs_operator: false,
     yields_to: None,
     is_safe_anywhere: false,
+    is_default: false,
 };
 /// Defaults for a runbook that restores an empty file. It needs no restart, because k3s retries by itself, and has no
 /// undo, because emptying the file again could only do harm.
-const RESTORE_DEFAULTS: CatalogueEntry =
-    CatalogueEntry { has_undo: false, has_remember_command: true, restarts_unit: false, ..REPAIR_DEFAULTS };
+const RESTORE_DEFAULTS: CatalogueEntry = CatalogueEntry { has_undo: false, restarts_unit: false, ..REPAIR_DEFAULTS };
 /// Defaults for a preventive runbook, which can run while k3s still works.
 const PREVENTIVE_DEFAULTS: CatalogueEntry =
     CatalogueEntry { restarts_unit: false, is_preventive: true, ..REPAIR_DEFAULTS };
@@ -91,7 +102,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, within one minor version.",
         symptom_rules: ANY_PART,
-        has_remember_command: true,
+        copy: Some(SavedCopy::Binary),
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
@@ -100,7 +111,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         description: "Go back to the last healthy k3s binary, from another minor or an unknown version.",
         rules: &["binary-cannot-run"],
         symptom_rules: ANY_PART_OR_NETWORK,
-        has_remember_command: true,
+        copy: Some(SavedCopy::Binary),
         needs_operator: true,
         ..REPAIR_DEFAULTS
     },
@@ -109,7 +120,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Go back to the k3s binary before this one, even if this one has been healthy.",
         symptom_rules: ANY_PART_OR_NETWORK,
-        has_remember_command: true,
+        copy: Some(SavedCopy::Binary),
         needs_operator: true,
         yields_to: Some(ROLL_BACK),
         ..REPAIR_DEFAULTS
@@ -119,14 +130,14 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         description: "Go back to the last healthy configuration, if k3s refuses a harmless edit.",
         rules: &["configuration-refused", "registries-invalid"],
         symptom_rules: &[EXITS, &["kubelet-cannot-start"]],
-        has_remember_command: true,
+        copy: Some(SavedCopy::Configuration),
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
         name: ROLL_BACK_ANY_CONFIG,
         description: "Go back to the last healthy configuration, whatever was edited.",
         symptom_rules: &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK, WRONG_SETTING],
-        has_remember_command: true,
+        copy: Some(SavedCopy::Configuration),
         needs_operator: true,
         yields_to: Some(ROLL_BACK_CONFIG),
         ..REPAIR_DEFAULTS
@@ -140,9 +151,10 @@ pub const ENTRIES: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: RESTORE_TOKEN,
-        is_safe_anywhere: true,
+        is_default: true,
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
+        copy: Some(SavedCopy::Token),
         symptom_rules: &[EXITS],
         ..RESTORE_DEFAULTS
     },
@@ -151,20 +163,21 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         is_safe_anywhere: true,
         description: "Go back to the last healthy server token. First remove a wrong one from k3s's configuration.",
         rules: &["bootstrap-differs"],
-        has_remember_command: true,
+        copy: Some(SavedCopy::Token),
         needs_operator: true,
         ..REPAIR_DEFAULTS
     },
     CatalogueEntry {
         name: "restore-node-password",
-        is_safe_anywhere: true,
+        is_default: true,
         description: "Restore an empty node password.",
         rules: &["empty-node-password"],
+        copy: Some(SavedCopy::NodePassword),
         ..RESTORE_DEFAULTS
     },
     CatalogueEntry {
         name: "reset-certificate-cache",
-        is_safe_anywhere: true,
+        is_default: true,
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
         symptom_rules: &[EXITS, STUCK_START, API],
@@ -187,7 +200,7 @@ pub const ENTRIES: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: "clear-cni-cache",
-        is_safe_anywhere: true,
+        is_default: true,
         description: "Set aside empty CNI cache files, which leave pods stuck.",
         symptom_rules: &[NODE],
         ..PREVENTIVE_DEFAULTS

@@ -48,13 +48,14 @@ pub(crate) fn read_results(paths: &Paths, request: &BallotRequest) -> Option<Che
 }
 
 /// The collector's main loop: runs the checks that the warden's requests for ballots need, publishes their results, and
-/// starts the `remember` commands that are due, one at a time.
-pub async fn run(context: RunbookContext, log_reader: Option<Arc<LogReader>>) -> ! {
+/// starts the `remember` commands of `copying` that are due, one at a time.
+pub async fn run(context: RunbookContext, copying: Vec<RunbookSettings>, log_reader: Option<Arc<LogReader>>) -> ! {
     let mut checkers = Vec::<PreconditionChecker>::new();
     let mut published = Vec::new();
     let mut error_log = LogThrottle::default();
     let mut schedule = RememberSchedule::default();
     let mut remembering = JoinSet::new();
+    let mut copy_errors = BTreeMap::new();
 
     loop {
         let status = context.read_warden_status().await;
@@ -82,12 +83,14 @@ pub async fn run(context: RunbookContext, log_reader: Option<Arc<LogReader>>) ->
             }
         }
 
-        schedule.update(&context.runbooks, &status, clock::now());
-        remembering.try_join_next();
+        schedule.update(&copying, &status, clock::now());
+        if let Some(Ok((runbook, error))) = remembering.try_join_next() {
+            log_new_copy_error(&mut copy_errors, runbook, error);
+        }
         if remembering.is_empty()
             && let Some(index) = schedule.take_due(clock::now())
         {
-            remembering.spawn(run_remember_command(context.runbooks[index].clone(), context.paths.clone()));
+            remembering.spawn(run_remember_command(copying[index].clone(), context.paths.clone()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -131,19 +134,26 @@ impl RememberSchedule {
     }
 }
 
-/// Runs the runbook's `remember` command, which saves a healthy state for it to restore later. A failure is logged.
-async fn run_remember_command(settings: RunbookSettings, paths: Paths) {
+/// Runs the runbook's `remember` command. Returns the runbook's name, and the error if it failed.
+async fn run_remember_command(settings: RunbookSettings, paths: Paths) -> (String, Option<String>) {
     // Skip it while the warden is down, because its leftover status file may wrongly show the subject as healthy.
     if tokio::net::UnixStream::connect(paths.inspect_socket()).await.is_err() {
-        return;
+        return (settings.runbook.name, None);
     }
 
     let error = match command::run(&settings.remember, Some(&settings.remember), REMEMBER_LIMIT).await {
-        Ok(exit) if exit.code == 0 => return,
-        Ok(exit) => exit.to_string(),
-        Err(error) => error.to_string(),
+        Ok(exit) if exit.code == 0 => None,
+        Ok(exit) => Some(exit.to_string()),
+        Err(error) => Some(error.to_string()),
     };
-    let runbook = settings.runbook.name;
-    let error = zeta_bft_untrusted::safe_line(&error);
-    tracing::error!(runbook, error, "cannot save the healthy state that the runbook would restore");
+    (settings.runbook.name, error)
+}
+
+/// Logs why a runbook's copy was not saved, unless its last attempt failed in the same way.
+fn log_new_copy_error(last_errors: &mut BTreeMap<String, Option<String>>, runbook: String, error: Option<String>) {
+    let last_error = last_errors.insert(runbook.clone(), error.clone()).flatten();
+    if let Some(error) = error.filter(|error| Some(error) != last_error.as_ref()) {
+        let error = zeta_bft_untrusted::safe_line(&error);
+        tracing::error!(runbook, error, "cannot save the healthy state that the runbook would restore");
+    }
 }

@@ -87,20 +87,15 @@ pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Op
     })
 }
 
-/// Writes one sentence for each entry: that it is enabled, or how to enable it. An entry that needs a saved state can
-/// help only next time. `None` if there are no entries.
+/// Writes one sentence for each entry: that it is enabled, or how to enable it. `None` if there are no entries.
 fn hint_for_entries<'a>(
     entries: impl Iterator<Item = &'a CatalogueEntry>,
     configured: &[RunbookSettings],
 ) -> Option<String> {
-    let sentences = entries.map(|entry| match (entry.name, entry.is_enabled(configured), entry.has_remember_command) {
-        (name, true, _) => format!("{name} is on; see `zeta-bft runbooks`."),
-        (name, false, true) => {
-            format!("{name} is off. For next time, {}.", current_platform().add_runbook_advice(name))
-        }
-        (name, false, false) => {
-            format!("{name} may help, but is off: {}.", current_platform().add_runbook_advice(name))
-        }
+    let sentences = entries.map(|entry| match entry.name {
+        name if entry.is_enabled(configured) => format!("{name} is on; see `zeta-bft runbooks`."),
+        name if entry.is_default => format!("{name} may help, but the configuration turns it off."),
+        name => format!("{name} may help, but is off: {}.", current_platform().add_runbook_advice(name)),
     });
     sentences.reduce(|all, next| format!("{all} {next}"))
 }

@@ -3,10 +3,11 @@
 mod built_in;
 
 use crate::catalogue::{
-    CatalogueEntry, ENTRIES, PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG,
+    CatalogueEntry, ENTRIES, PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG,
+    ROLL_BACK_TOKEN,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 use toml::Spanned;
@@ -46,6 +47,19 @@ pub struct RunbookSettings {
     /// Ties the runbook to a warning, given as (cause, prefix of the warning's key). If set, an agent reports the
     /// precondition as true only while it also sees such a warning.
     pub warning: Option<(Cause, String)>,
+    /// Whether it is on although no table names it.
+    #[serde(skip)]
+    pub is_default: bool,
+}
+
+/// A node's runbooks.
+#[derive(Debug)]
+pub struct NodeRunbooks {
+    /// Sorted by name.
+    pub enabled: Vec<RunbookSettings>,
+    /// One runbook for each copy that is saved. A rollback is among them while it is off, so that it can be turned on
+    /// after a fault.
+    pub copying: Vec<RunbookSettings>,
 }
 
 /// The facts about a k3s subject that the built-in runbooks need.
@@ -61,6 +75,7 @@ pub struct K3sSubject<'a> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunbookFragment {
+    enabled: MaybeSpanned<bool>,
     subject: MaybeSpanned<String>,
     description: MaybeSpanned<String>,
     check: MaybeSpanned<Vec<String>>,
@@ -91,13 +106,51 @@ pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Ite
     ENTRIES.iter().filter(move |entry| entry.is_safe_anywhere && !is_configured(entry.name))
 }
 
-/// Reads all runbooks, sorted by name. A table with a `run` key defines a custom runbook, and any other selects a
-/// built-in one. `roll-back-config` also enables `roll-back-config-any`.
+/// Reads all runbooks. `default_subject` also gets each default runbook that no table names, while the limit allows.
 pub fn read_runbooks(
     tables: &MergedTable<&BTreeMap<Spanned<String>, RunbookFragment>>,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     k3s_subjects: &[K3sSubject<'_>],
-) -> Result<Vec<RunbookSettings>, ConfigError> {
+    default_subject: Option<&K3sSubject<'_>>,
+) -> Result<NodeRunbooks, ConfigError> {
+    let mut enabled = read_tables(tables, subjects, k3s_subjects)?;
+
+    let named = tables.keys_with_locations(|tables| *tables);
+    let unnamed = ENTRIES.iter().filter(|entry| named.iter().all(|(name, _)| *name != entry.name));
+    let mut unused = Vec::new();
+    if let Some(k3s) = default_subject {
+        for entry in unnamed {
+            let settings = built_in::entry_settings(entry, &tables.subtable(|_| None), k3s)?;
+            if entry.is_default && enabled.len() < MAX_RUNBOOKS {
+                enabled.insert(entry.name.to_owned(), RunbookSettings { is_default: true, ..settings });
+            } else if [ROLL_BACK, ROLL_BACK_CONFIG, ROLL_BACK_TOKEN].contains(&entry.name) {
+                unused.push(settings);
+            }
+        }
+    }
+
+    let enabled: Vec<_> = enabled.into_values().collect();
+    let copying = one_for_each_copy(enabled.iter().chain(&unused));
+    Ok(NodeRunbooks { enabled, copying })
+}
+
+/// The first of `runbooks` that saves each copy of each subject.
+fn one_for_each_copy<'a>(runbooks: impl Iterator<Item = &'a RunbookSettings>) -> Vec<RunbookSettings> {
+    let mut copies = BTreeSet::new();
+    let saves_new_copy = |settings: &&'a RunbookSettings| {
+        let copy = ENTRIES.iter().find(|entry| entry.is_source_of(settings)).and_then(|entry| entry.copy);
+        !settings.remember.is_empty() && copies.insert((&settings.runbook.subject, copy))
+    };
+    runbooks.filter(saves_new_copy).cloned().collect()
+}
+
+/// Reads the runbooks that tables turn on, by name. A table with a `run` key defines a custom runbook, and any other
+/// selects a built-in one. `roll-back-config` also enables `roll-back-config-any`.
+fn read_tables(
+    tables: &MergedTable<&BTreeMap<Spanned<String>, RunbookFragment>>,
+    subjects: &BTreeMap<SubjectName, SubjectPolicy>,
+    k3s_subjects: &[K3sSubject<'_>],
+) -> Result<BTreeMap<String, RunbookSettings>, ConfigError> {
     let mut all = BTreeMap::new();
     let has_any_config_table =
         tables.keys_with_locations(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
@@ -133,6 +186,9 @@ pub fn read_runbooks(
             built_in::read(name, &header, &table, k3s_subjects)?
         };
 
+        if table.get(|fragment| &fragment.enabled).is_some_and(|located| !*located.value) {
+            continue;
+        }
         for settings in runbooks {
             if let Some(earlier) = all.insert(settings.runbook.name.clone(), settings) {
                 return header.refuse(format!("runbook {} is defined twice", earlier.runbook.name));
@@ -142,7 +198,7 @@ pub fn read_runbooks(
             return header.refuse(format!("too many runbooks: the limit is {MAX_RUNBOOKS}"));
         }
     }
-    Ok(all.into_values().collect())
+    Ok(all)
 }
 
 /// Validates a runbook that the operator defined with a `run` command.
@@ -217,6 +273,7 @@ fn read_custom_runbook(
         restart: is_set(table.get(|fragment| &fragment.restart)),
         remember: Vec::new(),
         warning: None,
+        is_default: false,
     })
 }
 

@@ -16,7 +16,7 @@ pub(super) struct RbacManifest {
     /// The SHA-256 of each version that was shipped.
     shipped_digests: &'static [&'static str],
     /// What an operator must know when an earlier version is replaced.
-    update_note: Option<&'static str>,
+    update_note: &'static str,
 }
 
 pub(super) const PROBES: RbacManifest = RbacManifest {
@@ -25,8 +25,9 @@ pub(super) const PROBES: RbacManifest = RbacManifest {
     shipped_digests: &[
         "cdccd7a157396e31bd894d48af49400166f3d54aa0c0f921d4b9f90ff0e59f54",
         "4871ec349bbd94721d698399326dc8e65f016e1d690cb0140a3038dd1fca6d71",
+        "0af09d0ea4463b6defc3694a4a4711c9639bba4ef2b0edd08d1080b1244c8e27",
     ],
-    update_note: None,
+    update_note: "With this update, the agents may also list the cluster's Nodes.",
 };
 
 pub(super) const PODS: RbacManifest = RbacManifest {
@@ -36,9 +37,7 @@ pub(super) const PODS: RbacManifest = RbacManifest {
         "5abfb04f337b11b938a19fa9015ee9d3166aedb2e8dcd5f7f8841fc9b65a4ae5",
         "b2878ea7e34ba58ddb41994c62a1bb71b540c72f8eb46b9fb037b88660f91f4b",
     ],
-    update_note: Some(
-        "With this update, every existing binding of the role zeta-bft-pods also lets the agents list Events.",
-    ),
+    update_note: "With this update, every existing binding of the role zeta-bft-pods also lets the agents list Events.",
 };
 
 /// Updates the installed manifests. A missing one is not installed, because the operator may have withdrawn its rights.
@@ -87,10 +86,8 @@ impl RbacManifest {
         } else {
             write_and_report(&path, &new)?;
         }
-        if old.is_some()
-            && let Some(note) = self.update_note
-        {
-            say!("{}{note}", if dry_run { "# " } else { "" });
+        if old.is_some() {
+            say!("{}{}", if dry_run { "# " } else { "" }, self.update_note);
         }
         Ok(())
     }

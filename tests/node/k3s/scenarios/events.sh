@@ -57,6 +57,19 @@ a_quota_and_a_volume_are_quoted() {
     repairs_are server
 }
 
+# The Event is constructed. It is dated ahead, because its creation time counts as its first time.
+a_recurring_event_of_another_object_pages() {
+    put server /root/event.yaml <<END
+{apiVersion: v1, kind: Event, metadata: {name: tls.1, namespace: shop}, type: Warning, reason: Failed, message: marker-4712,
+ involvedObject: {kind: Certificate, namespace: shop, name: tls},
+ firstTimestamp: "$(date --utc +%FT%TZ)", lastTimestamp: "$(date --utc --date '35 min' +%FT%TZ)"}
+END
+    kubectl server create --filename /root/event.yaml >/dev/null
+
+    is_paged 'Certificate/tls' 'kubectl -n shop describe certificate/tls'
+    fails prints marker-4712 pages server
+}
+
 doctor_notes_a_missing_right() {
     fails prints k3s-events-unreadable on server zeta-bft doctor --json
     kubectl server patch clusterrole zeta-bft-pods --type json --patch '[{"op": "remove", "path": "/rules/1"}]' >/dev/null
@@ -64,4 +77,5 @@ doctor_notes_a_missing_right() {
 }
 
 steps set_up the_faults_begin a_liveness_probe_is_named_without_its_output a_dead_webhook_replaces_the_dns_warning \
-    new_agents_keep_that_page_open a_created_pod_ends_it a_quota_and_a_volume_are_quoted doctor_notes_a_missing_right
+    new_agents_keep_that_page_open a_created_pod_ends_it a_quota_and_a_volume_are_quoted a_recurring_event_of_another_object_pages \
+    doctor_notes_a_missing_right

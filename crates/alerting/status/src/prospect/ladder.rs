@@ -103,17 +103,20 @@ pub(super) fn pause_prospect(
     let name = &facts.name;
     let why = if paused_by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
     let release = advice::release_limit_command(name.as_str(), facts.is_at_shared_limit);
-    let when_fixed = context.needs_repair().then(|| format!("When it is fixed, run {release}."));
+    // If only a limit stands in the way, the release is itself the fix.
+    let is_limited = paused_by == HeldBy::Budget || matches!(outlook, RetryOutlook::NoBudget(_));
+    let when = if is_limited { "To allow another repair" } else { "When it is fixed" };
+    let release_step = context.needs_repair().then(|| format!("{when}, run {release}."));
 
     match outlook {
         RetryOutlook::SystemdRestarts(_) => {
             RepairProspect::from_repair_text(format!("{why}; systemd keeps restarting it"))
         }
         RetryOutlook::NoBudget(limit) => {
-            RepairProspect::from_repair_text(format!("repairs paused: {limit}")).with_step_after_cause(when_fixed)
+            RepairProspect::from_repair_text(format!("repairs paused: {limit}")).with_step_after_cause(release_step)
         }
         RetryOutlook::NeedsOperator => {
-            RepairProspect::from_repair_text(format!("repairs paused: {why}")).with_step_after_cause(when_fixed)
+            RepairProspect::from_repair_text(format!("repairs paused: {why}")).with_step_after_cause(release_step)
         }
         RetryOutlook::Retry(_)
             if context.subject.state != StateName::Held && context.assessment.health != Health::Ok =>

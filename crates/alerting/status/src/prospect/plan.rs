@@ -42,7 +42,8 @@ fn blocker_text(blocker: RestartBlocker) -> String {
         RestartBlocker::AgentsObject(objection) => return format!("no restart, because {}", objection_text(objection)),
         RestartBlocker::StepAlreadyRan => return "no further restart, because a repair has not helped".to_owned(),
         RestartBlocker::Budget(spent) => &spent.to_string(),
-        RestartBlocker::Ladder => "its ladder has none left for this fault",
+        RestartBlocker::RestartUsed => "this fault had one a short while ago",
+        RestartBlocker::Ladder => "its ladder has none for this fault",
         RestartBlocker::ObserveMode => "this node is in observe mode",
         RestartBlocker::Hold => "repairs are on hold",
         RestartBlocker::Journal => "the journal is unusable",
@@ -68,7 +69,7 @@ const fn objection_text(objection: RestartObjection) -> &'static str {
 fn blocker_advice(blocker: RestartBlocker, context: SubjectContext<'_>, facts: &SubjectFacts) -> Option<String> {
     let name = facts.name.as_str();
     Some(match blocker {
-        RestartBlocker::Budget(_) => {
+        RestartBlocker::Budget(_) | RestartBlocker::RestartUsed => {
             format!("To allow the restart, run {}.", advice::release_limit_command(name, facts.is_at_shared_limit))
         }
         RestartBlocker::Ladder | RestartBlocker::ObserveMode => {

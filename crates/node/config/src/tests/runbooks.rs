@@ -4,6 +4,7 @@ use super::{complaint, paths, with};
 use crate::parse;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::settings::rules::RuleTable;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::hints::{hint_for_crash_loop, hint_for_fault, hint_for_warning};
@@ -118,7 +119,7 @@ fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     let disk = hint_for_warning(Cause::EvictionNear, "/var bytes near", &on).unwrap();
     assert!(disk.starts_with("prune-images is on") && disk.contains("add [runbooks.vacuum-journal]"), "{disk}");
     assert_eq!(hint_for_fault("disk-full", true, &on), Some(disk));
-    assert!(hint_for_fault("crash-loop", true, &on).unwrap().starts_with("roll-back-k3s is off"));
+    assert!(hint_for_fault("crash-loop", true, &on).unwrap().starts_with("roll-back-k3s may help, but is off: add"));
     assert_eq!(hint_for_fault("crash-loop", false, &on), None);
     let workload = |name| hint_for_crash_loop(name, &on).unwrap_or_default();
     assert!(workload("shop/Deployment/web").starts_with("restart-shop.deployment.web is on"));
@@ -132,7 +133,7 @@ fn the_page_about_a_changed_token_says_where_a_copy_is_kept() {
     let hint = |tables| hint_for_fault("bootstrap-differs", false, &read(tables)).unwrap();
     let place = "Look for the last healthy token in /var/lib/zeta-bft-runbooks/k3s.service. roll-back-token ";
 
-    assert!(hint("").starts_with("roll-back-token is off. For next time"));
+    assert!(hint("").starts_with("roll-back-token may help, but is off: add"));
     assert!(hint("[runbooks.restore-token]").starts_with(&format!("{place}can restore it, but is off")));
     assert!(hint("[runbooks.roll-back-token]").starts_with(&format!("{place}is on")));
 }
@@ -145,4 +146,33 @@ fn air_gapped_reaches_the_commands_of_prune_images_only_if_it_is_set() {
     assert_eq!(set.check[unset.check.len()..], ["air_gapped=false"]);
     assert_eq!(set.run[unset.run.len()..], ["air_gapped=false"]);
     assert!(complaint(&with("[runbooks.vacuum-journal]\nair_gapped = false")).contains("`air_gapped` belongs"));
+}
+
+/// The names of the runbooks that are on, and of those whose copies are saved, on a node with systemd.
+fn on_node(tables: &str) -> (Vec<String>, Vec<String>) {
+    let settings = parse(&with(&format!("{K3S}{tables}")), "node.toml", &Paths::system()).unwrap();
+    let names = |all: Vec<RunbookSettings>| all.into_iter().map(|settings| settings.runbook.name).collect();
+    (names(settings.runbooks), names(settings.copying_runbooks))
+}
+
+#[test]
+fn a_guarded_k3s_has_four_runbooks_and_the_copies_for_its_rollbacks() {
+    let (enabled, copying) = on_node("");
+    assert_eq!(enabled, ["clear-cni-cache", "reset-certificate-cache", "restore-node-password", "restore-token"]);
+    assert_eq!(copying, ["restore-node-password", "restore-token", "roll-back-k3s", "roll-back-config"]);
+
+    let (enabled, copying) = on_node("[runbooks]\nrestore-token.enabled = false\nroll-back-k3s.enabled = false");
+    assert_eq!(enabled, ["clear-cni-cache", "reset-certificate-cache", "restore-node-password"]);
+    assert_eq!(copying, ["restore-node-password", "roll-back-config", "roll-back-token"]);
+}
+
+#[test]
+fn a_default_runbook_yields_to_the_file() {
+    let own = OWN.replace("runbooks.own", "runbooks.restore-token");
+    let settings = parse(&with(&format!("{K3S}{own}")), "node.toml", &Paths::system()).unwrap();
+    assert_eq!(settings.runbooks[3].run, ["/bin/fix"]);
+
+    let many: Vec<_> = (0..31).map(|number| OWN.replace("own", &format!("own-{number}"))).collect();
+    assert_eq!(on_node(&many.concat()).0.len(), 32);
+    assert_eq!(on_node("[subjects.second]\nkind = 'k3s'\nunit = 'second.service'").0.len(), 4);
 }

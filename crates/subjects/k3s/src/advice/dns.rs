@@ -1,16 +1,22 @@
 //! Warns when the cluster's DNS fails. That alone restarts nothing: all nodes share it, and pods can influence it.
 
 use super::warning;
-use crate::probes::dns::DnsReading;
-use crate::probes::dns::query::DnsFailure;
+use crate::probes::NodeExperience;
+use crate::probes::dns::query::{DnsFailure, ROOT_ZONE};
+use crate::probes::dns::{DnsProber, DnsReading};
+use crate::probes::node::SchedulingObstacle;
+use crate::probes::pod_network::PodNetworkFacts;
 use crate::probes::sample::Sample;
-use crate::settings::rules::CLUSTER_DNS_RULE;
+use crate::settings::discovery::cluster_dns::ClusterDns;
+use crate::settings::rules::{CLUSTER_DNS_RULE, UPSTREAM_DNS_RULE};
 use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::debounce::Debounce;
-use zeta_bft_published::warnings::Warning;
+use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 use zeta_bft_settings::platform::current_platform;
 
 const WARNING_KEY: &str = "dns";
+const UPSTREAM_KEY: &str = "upstream dns";
 const WARN_AFTER: Duration = Duration::from_mins(5);
 /// Failures add up until the query has passed for this long.
 const RECOVERY_TIME: Duration = Duration::from_secs(45);
@@ -24,28 +30,29 @@ pub(crate) enum DnsRoute<'a> {
     BetweenNodes { backend: Option<&'a str> },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DnsHealth {
+    NoOutage,
+    /// It is too early to say.
+    Undecided,
+    Down(DnsFailure),
+}
+
 /// Tracks for how long the DNS query has failed or passed, to decide when to warn.
 #[derive(Debug, Default)]
-pub(crate) struct DnsMonitor {
+struct DnsMonitor {
     failures: Debounce<()>,
     passes: Debounce<()>,
 }
 
 impl DnsMonitor {
-    /// Records a sample's DNS query. Sets `is_down` and warns once failures add up to [`WARN_AFTER`], and clears it
-    /// once the query has passed for [`RECOVERY_TIME`]. Returns `None` if it is too early to say. The caller stores
-    /// `is_down` on disk, so that a restart does not hide a warning.
-    pub(crate) fn warnings(
-        &mut self,
-        sample: &Sample,
-        reading: &DnsReading,
-        path: DnsRoute<'_>,
-        is_down: &mut bool,
-    ) -> Option<Vec<Warning>> {
+    /// Records a sample's DNS query. Sets `is_down` once failures add up to [`WARN_AFTER`], and clears it once the query
+    /// has passed for [`RECOVERY_TIME`]. The caller stores `is_down` on disk, so that a restart does not hide a warning.
+    fn judge(&mut self, sample: &Sample, reading: &DnsReading, is_down: &mut bool) -> DnsHealth {
         let Some((k3s_uptime, result)) = sample.age.zip(reading.result) else {
             self.failures.pause();
             self.passes.pause();
-            return None;
+            return DnsHealth::Undecided;
         };
         self.passes.sample(sample.at, result.ok());
 
@@ -55,19 +62,138 @@ impl DnsMonitor {
                 self.failures = Debounce::default();
                 *is_down = false;
             }
-            return if *is_down { None } else { Some(Vec::new()) };
+            return if *is_down { DnsHealth::Undecided } else { DnsHealth::NoOutage };
         };
 
         if !reading.has_ever_passed {
-            return Some(Vec::new());
+            return DnsHealth::NoOutage;
         }
         self.failures.sample(sample.at, [()]);
         *is_down |= k3s_uptime >= WARN_AFTER && self.failures.has_lasted(&(), WARN_AFTER);
-        if *is_down { Some(vec![outage_warning(reading, failure, path)]) } else { None }
+        if *is_down { DnsHealth::Down(failure) } else { DnsHealth::Undecided }
     }
 }
 
-fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsRoute<'_>) -> Warning {
+/// Sends both queries to the cluster's DNS, and keeps their latest results.
+#[derive(Debug, Default)]
+pub(crate) struct DnsWatch {
+    prober: DnsProber,
+    monitor: DnsMonitor,
+    /// The query for a name in the cluster. `None` if that probe is off.
+    pub(crate) reading: Option<DnsReading>,
+    upstream_prober: DnsProber,
+    upstream_monitor: DnsMonitor,
+    upstream_reading: Option<DnsReading>,
+}
+
+impl DnsWatch {
+    /// Polls the queries whose names are not `ignored`.
+    pub(crate) fn poll(
+        &mut self,
+        now: Timestamp,
+        facts: &PodNetworkFacts,
+        ignored: &[String],
+        experience: &mut NodeExperience,
+    ) {
+        let is_on = |rule: &str| ignored.iter().all(|name| name != rule);
+
+        let query = facts.dns.clone().or_else(|| experience.dns.clone()).filter(|_| is_on(CLUSTER_DNS_RULE));
+        self.reading = query.clone().map(|query| self.prober.poll(now, query, &mut experience.dns));
+
+        // Every node asks, so that it knows the query to work when CoreDNS moves there.
+        let root_query =
+            query.filter(|_| is_on(UPSTREAM_DNS_RULE)).map(|query| ClusterDns { name: ROOT_ZONE.into(), ..query });
+        self.upstream_reading =
+            root_query.map(|query| self.upstream_prober.poll(now, query, &mut experience.upstream_dns));
+    }
+
+    /// The warnings about both queries. If a probe is turned off and on again, a failure must last its full time.
+    pub(crate) fn warnings(
+        &mut self,
+        sample: &Sample,
+        facts: &PodNetworkFacts,
+        path: DnsRoute<'_>,
+        experience: &mut NodeExperience,
+    ) -> CheckedWarnings {
+        let mut checked = CheckedWarnings::default();
+        let Some(reading) = &self.reading else {
+            experience.is_dns_down = false;
+            experience.is_upstream_dns_down = false;
+            return checked;
+        };
+        match self.monitor.judge(sample, reading, &mut experience.is_dns_down) {
+            DnsHealth::NoOutage => {}
+            DnsHealth::Undecided => checked.undecided.push(WARNING_KEY.to_owned()),
+            DnsHealth::Down(failure) => checked.warnings.push(outage_warning(reading, failure, path, facts)),
+        }
+
+        // Until the collector has reported, CoreDNS may be on this node.
+        let may_run_coredns = facts.coredns.is_some() || facts.dns.is_none();
+        let Some(mut upstream) = self.upstream_reading.clone().filter(|_| may_run_coredns) else {
+            self.upstream_monitor = DnsMonitor::default();
+            experience.is_upstream_dns_down = false;
+            return checked;
+        };
+        // The query says nothing of forwarding while CoreDNS itself does not answer.
+        if reading.result != Some(Ok(())) || facts.coredns.is_none() {
+            upstream.result = None;
+        }
+        match self.upstream_monitor.judge(sample, &upstream, &mut experience.is_upstream_dns_down) {
+            DnsHealth::NoOutage => {}
+            DnsHealth::Undecided => checked.undecided.push(UPSTREAM_KEY.to_owned()),
+            DnsHealth::Down(_) => checked.warnings.push(upstream_warning(&upstream, facts)),
+        }
+        checked
+    }
+}
+
+/// The warning that CoreDNS gets no answer to what it forwards. A time-out and SERVFAIL alternate, so it names both.
+fn upstream_warning(reading: &DnsReading, facts: &PodNetworkFacts) -> Warning {
+    let text = format!(
+        "pods have not resolved names outside the cluster for over 5 min: a query to CoreDNS at {} for the root zone \
+         gets SERVFAIL or no answer",
+        reading.query.address
+    );
+    let next_step = match facts.coredns.as_ref().and_then(|pod| pod.outdated_resolver) {
+        Some(resolver) => format!(
+            "This host's resolv.conf has changed since CoreDNS started, and no longer lists {resolver}. Run \
+             `kubectl -n kube-system delete pod -l k8s-app=kube-dns`."
+        ),
+        None => format!(
+            "Check this host's uplink and resolver, and whether a firewall such as ufw or Docker's drops forwarded \
+             packets: `iptables -S FORWARD`. {}",
+            how_to_turn_off(UPSTREAM_DNS_RULE)
+        ),
+    };
+    warning::paging(UPSTREAM_KEY, text, next_step)
+}
+
+/// The warning that the cluster's DNS does not answer, with the cause if this node shows it.
+fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsRoute<'_>, facts: &PodNetworkFacts) -> Warning {
+    let address = reading.query.address;
+    let text = format!("the cluster's DNS has failed from this node for over 5 min: a query to {address} {failure}");
+    let fatal_line = facts.coredns.as_ref().and_then(|pod| pod.fatal_line.clone());
+    let pods = "`kubectl -n kube-system get pods -o wide -l k8s-app=kube-dns`";
+
+    // kube-proxy refuses a query to a Service that has no ready pod.
+    let obstacle = facts.scheduling_obstacle.as_ref().filter(|_| failure == DnsFailure::Refused);
+    let next_step = match obstacle {
+        _ if fatal_line.is_some() => {
+            format!("CoreDNS has exited on this node. Fix what its error names, then see {pods}.")
+        }
+        Some(SchedulingObstacle::Cordon) => {
+            format!("CoreDNS has no ready pod, and this Node takes none, because it is cordoned. See {pods}.")
+        }
+        Some(SchedulingObstacle::Taint(key)) => {
+            format!("CoreDNS has no ready pod, and this Node takes none, because it has the taint {key}. See {pods}.")
+        }
+        None => likely_causes(failure, path),
+    };
+    Warning { error: fatal_line, ..warning::paging(WARNING_KEY, text, next_step) }
+}
+
+/// What to check after `failure`, the most likely cause first.
+fn likely_causes(failure: DnsFailure, path: DnsRoute<'_>) -> String {
     let traffic = match path {
         DnsRoute::Local => "traffic between this host and its pods",
         DnsRoute::BetweenNodes { backend: Some("vxlan") } => "UDP 8472 between nodes",
@@ -83,11 +209,8 @@ fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsRoute<'_>)
         }
     };
 
-    let address = reading.query.address;
-    let text = format!("the cluster's DNS has failed from this node for over 5 min: a query to {address} {failure}");
-    let next_step =
-        format!("Check {checks}. If DNS works in pods, a NetworkPolicy may keep the host out. {}", how_to_turn_off());
-    warning::paging(WARNING_KEY, text, next_step)
+    let how_to_turn_off = how_to_turn_off(CLUSTER_DNS_RULE);
+    format!("Check {checks}. If DNS works in pods, a NetworkPolicy may keep the host out. {how_to_turn_off}")
 }
 
 /// Says that DNS is not watched, if the query fails and has never passed. This does not page, because nothing is known
@@ -115,11 +238,14 @@ pub(crate) fn never_answered_notice(reading: &DnsReading, has_cilium: bool) -> O
             "To open the pod network and {address} to the agents, {how}. If that is done, check DNS in a pod, and any NetworkPolicy."
         )
     };
-    Some(Warning { page: false, ..warning::paging(WARNING_KEY, text, format!("{advice} {}", how_to_turn_off())) })
+    Some(Warning {
+        page: false,
+        ..warning::paging(WARNING_KEY, text, format!("{advice} {}", how_to_turn_off(CLUSTER_DNS_RULE)))
+    })
 }
 
-fn how_to_turn_off() -> String {
-    format!("To turn this check off, add \"{CLUSTER_DNS_RULE}\" to ignored_faults.")
+fn how_to_turn_off(rule: &str) -> String {
+    format!("To turn this check off, add \"{rule}\" to ignored_faults.")
 }
 
 /// The latest result, for `explain`.
@@ -134,8 +260,7 @@ pub(crate) fn describe_latest_query(reading: &DnsReading) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::discovery::cluster_dns::ClusterDns;
-    use zeta_bft_core::protocol::types::Timestamp;
+    use crate::collector::coredns::CoreDnsPod;
 
     fn reading(fails: bool) -> DnsReading {
         let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
@@ -150,13 +275,14 @@ mod tests {
     fn changes(reading_at: impl Fn(u64) -> DnsReading, age_at: fn(u64) -> Option<u64>) -> Vec<u64> {
         let mut monitor = DnsMonitor::default();
         let mut is_down = false;
-        let mut count = 0;
+        let mut has_warned = false;
 
         let is_change = |second: &u64| {
             let at = Timestamp::ZERO + Duration::from_secs(*second);
             let sample = Sample { at, age: age_at(*second).map(Duration::from_secs), ..Sample::default() };
-            let warnings = monitor.warnings(&sample, &reading_at(*second), DnsRoute::Local, &mut is_down);
-            warnings.is_some_and(|all| std::mem::replace(&mut count, all.len()) != count)
+            let health = monitor.judge(&sample, &reading_at(*second), &mut is_down);
+            let warns = health != DnsHealth::NoOutage;
+            health != DnsHealth::Undecided && std::mem::replace(&mut has_warned, warns) != warns
         };
         (0..3600).step_by(5).filter(is_change).collect()
     }
@@ -201,10 +327,63 @@ mod tests {
             ),
             (DnsFailure::Refused, between_nodes("vxlan"), "Check that CoreDNS"),
         ] {
-            let advice = outage_warning(&reading(true), failure, path).next_step;
+            let advice = likely_causes(failure, path);
             assert!(advice.starts_with(start), "{advice}");
             assert_eq!(advice.contains("UDP"), start.contains("UDP"), "{advice}");
             assert_eq!(zeta_bft_untrusted::safe_line(&advice), advice);
+        }
+    }
+
+    /// The warnings after six minutes with these results.
+    fn lasting_warnings(cluster: DnsReading, upstream: DnsReading, facts: &PodNetworkFacts) -> Vec<Warning> {
+        let mut watch = DnsWatch { reading: Some(cluster), upstream_reading: Some(upstream), ..DnsWatch::default() };
+        let mut experience = NodeExperience::default();
+
+        let mut warnings = Vec::new();
+        for time in (0..360).step_by(5).map(Duration::from_secs) {
+            let sample = Sample { at: Timestamp::ZERO + time, age: Some(time), ..Sample::default() };
+            warnings = watch.warnings(&sample, facts, DnsRoute::Local, &mut experience).warnings;
+        }
+        warnings
+    }
+
+    fn facts(coredns: Option<CoreDnsPod>) -> PodNetworkFacts {
+        PodNetworkFacts { dns: Some(reading(false).query), coredns, ..PodNetworkFacts::default() }
+    }
+
+    #[test]
+    fn only_the_node_of_a_working_coredns_warns_that_forwarding_has_stopped() {
+        let here = facts(Some(CoreDnsPod::default()));
+        let air_gapped = DnsReading { has_ever_passed: false, ..reading(true) };
+
+        for (case, warnings, keys) in [
+            ("forwarding fails", lasting_warnings(reading(false), reading(true), &here), &[UPSTREAM_KEY][..]),
+            ("on another node", lasting_warnings(reading(false), reading(true), &facts(None)), &[]),
+            ("air-gapped", lasting_warnings(reading(false), air_gapped, &here), &[]),
+            ("CoreDNS is down", lasting_warnings(reading(true), reading(true), &here), &[WARNING_KEY]),
+        ] {
+            assert_eq!(warnings.iter().map(|warning| &warning.key).collect::<Vec<_>>(), keys, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_warning_names_only_the_cause_that_this_node_shows() {
+        let refused = || DnsReading { result: Some(Err(DnsFailure::Refused)), ..reading(true) };
+        let moved = CoreDnsPod { outdated_resolver: Some([192, 0, 2, 1].into()), ..CoreDnsPod::default() };
+        let exited = CoreDnsPod { fatal_line: Some("[FATAL] plugin/loop".into()), ..CoreDnsPod::default() };
+        let cordoned = PodNetworkFacts { scheduling_obstacle: Some(SchedulingObstacle::Cordon), ..facts(None) };
+
+        for (cluster, facts, advice) in [
+            (reading(false), &facts(Some(moved)), "no longer lists 192.0.2.1"),
+            (reading(false), &facts(Some(CoreDnsPod::default())), "`iptables -S FORWARD`"),
+            (refused(), &facts(Some(exited)), "CoreDNS has exited"),
+            (refused(), &cordoned, "it is cordoned"),
+            (reading(true), &cordoned, "Check that firewalls"),
+        ] {
+            let warning = lasting_warnings(cluster, reading(true), facts).remove(0);
+            assert!(warning.next_step.contains(advice), "{warning:?}");
+            assert_eq!(zeta_bft_untrusted::safe_line(&warning.next_step), warning.next_step);
+            assert_eq!(warning.error.is_some(), advice == "CoreDNS has exited");
         }
     }
 }

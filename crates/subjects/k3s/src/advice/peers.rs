@@ -110,6 +110,13 @@ impl PeerMonitor {
         }
     }
 
+    /// Whether the server at `address` has answered before and is in trouble now, so that it has or will get a page.
+    pub(crate) fn will_page_for(&self, address: SocketAddr, known_peers: &KnownPeers) -> bool {
+        let key = PeerTrouble::warning_key(address, false);
+        known_peers.answered.contains(&address)
+            && self.latest_warnings.as_ref().is_some_and(|checked| checked.undecided.contains(&key))
+    }
+
     /// Adds one round of queries to the time for which each other server has been in trouble, and rebuilds the warnings
     /// about those whose trouble has lasted long enough. Ignores a round in which this server itself failed.
     pub(crate) fn note_round(&mut self, at: Timestamp, round: &PeerRound, known_peers: &KnownPeers) {

@@ -20,8 +20,9 @@ mod splitter;
 mod status;
 mod warnings;
 
-pub(crate) use client::{describe_failing_pods, may_list_events};
+pub(crate) use client::{describe_failing_pods, list_objects, may_list_events};
 pub(crate) use sandboxes::SandboxHealth;
+pub(crate) use status::UnixSeconds;
 pub(crate) use status::describe::PodDescription;
 pub use warnings::BURST_KEY;
 
@@ -97,6 +98,15 @@ pub struct FailingWorkload {
     pub pods: Vec<FailingPod>,
 }
 
+/// A Warning Event that keeps recurring.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecurringWarning {
+    object: Workload,
+    reason: String,
+    /// Untrusted text. Omitted if it might contain a Secret's value.
+    message: Option<String>,
+}
+
 /// Why pods cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PodReadError {
@@ -132,6 +142,8 @@ pub struct PodReport {
     pub failing: Vec<FailingWorkload>,
     /// The workloads whose controllers fail, but are not known to have done so for long enough.
     pub undecided: Vec<Workload>,
+    /// The Events of other objects, sorted by object within each namespace.
+    pub recurring: Vec<RecurringWarning>,
     pub unreadable: Vec<UnreadableNamespace>,
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
@@ -150,6 +162,7 @@ impl PodReport {
 
     fn remove_ignored(&mut self, settings: &PodSettings) {
         self.failing.retain(|failing| !settings.ignores_workload(&failing.workload));
+        self.recurring.retain(|warning| !settings.ignores_workload(&warning.object));
         self.undecided.retain(|workload| !settings.ignores_workload(workload));
     }
 

@@ -3,6 +3,7 @@
 
 use super::certificates::NotBeforeWatch;
 use super::containerd::ContainerdWatch;
+use super::coredns::CoreDnsPod;
 use super::flannel::{FlannelSetup, has_lost_cni_file};
 use super::journal::JournalReader;
 use super::log_file::LogFileFollower;
@@ -14,10 +15,12 @@ use super::setup::SetupCache;
 use super::stamp::FileStamp;
 use super::worker::BlockingWorker;
 use crate::log::{ErrorTally, FORGET_AFTER, RunLog};
+use crate::settings::NodeRole;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::discovery::eviction::usage::ResourceUsage;
 use crate::settings::discovery::eviction::{self, EvictionThreshold, KubeletArguments};
 use crate::settings::discovery::{lint, read_server_addresses};
+use crate::settings::keys::default_unit;
 use crate::settings::pods::PodSettings;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -56,6 +59,8 @@ struct DetailsReader {
     thresholds: Option<(Timestamp, Result<Vec<EvictionThreshold>, String>)>,
     /// The cluster's DNS, and when it was found.
     dns: Option<(Timestamp, ClusterDns)>,
+    /// CoreDNS's pod on this node, and when that was looked for.
+    coredns: Option<(Timestamp, Option<CoreDnsPod>)>,
 }
 
 impl DetailsReader {
@@ -92,6 +97,17 @@ impl DetailsReader {
             self.dns = ClusterDns::discover(&self.root, &self.data_dir, arguments).map(|dns| (now, dns));
         }
         self.dns.clone().map(|(_, dns)| dns)
+    }
+
+    /// CoreDNS's pod, if it is on this node. A result is cached for [`KUBELET_READ_INTERVAL`].
+    fn coredns_pod(&mut self) -> Option<CoreDnsPod> {
+        let now = clock::now();
+        self.coredns.take_if(|(at, _)| now.saturating_since(*at) >= KUBELET_READ_INTERVAL);
+
+        let arguments = &self.setup.setup()?.kubelet_arguments;
+        let (_, pod) =
+            self.coredns.get_or_insert_with(|| (now, CoreDnsPod::find(&self.root, &self.data_dir, arguments)));
+        pod.clone()
     }
 
     /// Reads the details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`.
@@ -138,6 +154,8 @@ impl DetailsReader {
             self.flannel = FlannelSetup::read(&self.root, &self.unit, &self.data_dir, parent);
         }
         details.dns = self.cluster_dns();
+        details.coredns = self.coredns_pod();
+        details.other_unit = find_other_unit(&self.root, &self.unit);
         details.flannel.clone_from(&self.flannel);
         details.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
 
@@ -174,6 +192,16 @@ impl DetailsReader {
 
         (details, file_log)
     }
+}
+
+/// The installer's unit for the other role than that of `unit`, if it is enabled or running.
+fn find_other_unit(root: &Path, unit: &str) -> Option<String> {
+    let [server, worker] = [NodeRole::Server, NodeRole::Agent].map(default_unit);
+    let (_, other) = [(server, worker), (worker, server)].into_iter().find(|(own, _)| *own == unit)?;
+
+    let is_enabled = root.join("etc/systemd/system/multi-user.target.wants").join(other).exists();
+    let is_running = root.join(format!("run/systemd/units/invocation:{other}")).is_symlink();
+    (is_enabled || is_running).then(|| other.to_owned())
 }
 
 /// Whether both paths lead to one directory, even through a symbolic link or a bind mount.
@@ -236,6 +264,7 @@ impl DetailsWatch {
             fingerprint: Fingerprint::default(),
             thresholds: None,
             dns: None,
+            coredns: None,
         };
         let unit = unit.to_owned();
         let disk = BlockingWorker::new(disk);

@@ -14,6 +14,7 @@ pub(crate) mod network;
 use super::etcd_files::EtcdSurvey;
 use super::files::FileFacts;
 use super::flannel::FlannelSetup;
+use crate::collector::coredns::CoreDnsPod;
 use crate::log::RunLog;
 use crate::log::fatal::{FATAL_MAX, Fatal, parse_invocation_id};
 use crate::settings::discovery::K3sSetup;
@@ -92,6 +93,11 @@ pub(crate) struct RootDetails {
     pub(crate) flannel: Option<FlannelSetup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dns: Option<ClusterDns>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) coredns: Option<CoreDnsPod>,
+    /// The unit of the other role, if it is enabled or running beside this k3s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) other_unit: Option<String>,
     /// Whether k3s runs its own flannel, whose CNI configuration is gone.
     pub(crate) has_lost_cni_file: bool,
     pub(crate) etcd: Option<EtcdSurvey>,

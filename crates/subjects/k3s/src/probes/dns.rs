@@ -1,4 +1,5 @@
-//! Asks the cluster's DNS for the `kubernetes` Service, which tests the path from this host to a pod.
+//! Asks the cluster's DNS for the `kubernetes` Service, which tests the path from this host to a pod. A second
+//! query asks for the root zone, which the server has to forward.
 //!
 //! A failure counts only once the query has passed on this node. Until then, the cause may be the agents' sandbox.
 

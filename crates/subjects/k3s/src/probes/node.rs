@@ -1,4 +1,4 @@
-//! Reads the conditions and addresses of this node's Kubernetes Node object.
+//! Reads the conditions, taints and addresses of this node's Kubernetes Node object.
 
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -6,6 +6,9 @@ use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of Kubernetes node conditions that are kept, not counting `Ready`.
 const MAX_CONDITIONS: usize = 32;
+/// The taints that k3s's CoreDNS tolerates (`manifests/coredns.yaml`).
+const TOLERATED_TAINTS: [&str; 3] =
+    ["CriticalAddonsOnly", "node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCondition {
@@ -32,6 +35,15 @@ pub(crate) struct NodeStatus {
     /// Ready comes first.
     pub(crate) conditions: Vec<NodeCondition>,
     pub(crate) addresses: NodeAddresses,
+    pub(crate) scheduling_obstacle: Option<SchedulingObstacle>,
+}
+
+/// What keeps CoreDNS's pod from a Node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SchedulingObstacle {
+    Cordon,
+    /// The taint's key, with only the characters that Kubernetes allows in one.
+    Taint(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -52,9 +64,18 @@ pub(crate) fn parse_status(object: &[u8]) -> Option<NodeStatus> {
     }
 
     #[derive(Default, Deserialize)]
+    #[serde(default)]
     struct Spec {
-        #[serde(default, rename = "podCIDRs")]
+        #[serde(rename = "podCIDRs")]
         pod_cidrs: Vec<String>,
+        unschedulable: bool,
+        taints: Vec<Taint>,
+    }
+
+    #[derive(Deserialize)]
+    struct Taint {
+        key: String,
+        effect: String,
     }
 
     #[derive(Deserialize)]
@@ -100,10 +121,19 @@ pub(crate) fn parse_status(object: &[u8]) -> Option<NodeStatus> {
         Some(NodeCondition { kind, status, message })
     };
 
+    let repels = |taint: &&Taint| taint.effect != "PreferNoSchedule" && !TOLERATED_TAINTS.contains(&taint.key.as_str());
+    let taint_key =
+        spec.taints.iter().find(repels).map(|taint| {
+            taint.key.chars().filter(|c| c.is_ascii_alphanumeric() || "./-_".contains(*c)).take(80).collect()
+        });
+    let scheduling_obstacle =
+        if spec.unschedulable { Some(SchedulingObstacle::Cordon) } else { taint_key.map(SchedulingObstacle::Taint) };
+
     let internal = addresses.iter().filter(|address| address.r#type == "InternalIP");
     let pod_networks: Option<_> =
         spec.pod_cidrs.iter().map(|cidr| cidr.split_once('/')?.0.parse::<IpAddr>().ok()).collect();
     Some(NodeStatus {
+        scheduling_obstacle,
         conditions: listed.into_iter().filter_map(to_condition).take(MAX_CONDITIONS + 1).collect(),
         addresses: NodeAddresses {
             internal_ips: internal.filter_map(|entry| entry.address.parse().ok()).collect(),

@@ -16,8 +16,10 @@ use super::dns::DnsReading;
 use super::node::NodeAddresses;
 use super::sample::Sample;
 use super::sample::host_fault::HostFault;
+use crate::collector::coredns::CoreDnsPod;
 use crate::collector::flannel::FlannelSetup;
 use crate::collector::report::RootDetails;
+use crate::probes::node::{NodeStatus, SchedulingObstacle};
 use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::cluster_dns::ClusterDns;
@@ -36,8 +38,12 @@ use zeta_bft_core::protocol::types::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct PodNetworkFacts {
     pub(crate) dns: Option<ClusterDns>,
+    /// CoreDNS's pod, if it is on this node.
+    pub(crate) coredns: Option<CoreDnsPod>,
     pub(crate) flannel: Option<FlannelSetup>,
     pub(crate) node: Option<NodeAddresses>,
+    /// What keeps CoreDNS's pod from this Node.
+    pub(crate) scheduling_obstacle: Option<SchedulingObstacle>,
     pub(crate) host_addresses: Option<BTreeSet<IpAddr>>,
     /// Whether k3s picks the Node's address from the host by itself.
     pub(crate) takes_any_address: bool,
@@ -48,15 +54,17 @@ pub(crate) struct PodNetworkFacts {
 impl PodNetworkFacts {
     /// Takes the facts from the collector's `details` and from the Node. Those of a source that is missing stay as they
     /// are.
-    pub(super) fn update(&mut self, details: &RootDetails, node: Option<NodeAddresses>) {
-        if node.is_some() {
-            self.node = node;
+    pub(super) fn update(&mut self, details: &RootDetails, node: Option<&NodeStatus>) {
+        if let Some(node) = node {
+            self.node = Some(node.addresses.clone());
+            self.scheduling_obstacle.clone_from(&node.scheduling_obstacle);
         }
         let Some(setup) = &details.setup else { return };
 
         let host = details.fingerprint.as_ref().and_then(|fingerprint| fingerprint.host.network.as_ref());
         self.host_addresses = host.map(|host| host.addresses.clone());
         self.dns.clone_from(&details.dns);
+        self.coredns.clone_from(&details.coredns);
         self.flannel.clone_from(&details.flannel);
         self.takes_any_address = setup.takes_any_address;
         self.named_addresses.clone_from(&setup.named_addresses);

@@ -51,6 +51,8 @@ pub struct K3sConfig {
     pub faults: Vec<Rule>,
     /// The names of built-in rules to ignore.
     pub ignored: Vec<String>,
+    /// Patterns for the names of the Nodes about which a server does not warn.
+    pub ignored_nodes: Vec<String>,
 }
 
 impl K3sConfig {
@@ -72,6 +74,7 @@ impl K3sConfig {
             turn: RestartTurn::FIRST,
             faults: Vec::new(),
             ignored: Vec::new(),
+            ignored_nodes: Vec::new(),
         }
     }
 

@@ -128,7 +128,7 @@ impl FileSystemRoot<'_> {
     }
 
     /// Reads a file as text, without its byte order mark; `None` if it does not exist.
-    fn read_text(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
+    pub(crate) fn read_text(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
         let bytes = self.read_bytes(path)?;
         Ok(bytes.map(|bytes| UTF_8.decode(&bytes).0.into_owned()))
     }

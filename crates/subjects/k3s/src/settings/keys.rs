@@ -2,8 +2,8 @@
 
 use super::config::{ALL_NAMESPACES, DEFAULT_FAILED_SAMPLES, DEFAULT_GRACE, K3sConfig};
 use super::pods::{IgnoredWorkload, PodSettings, is_valid_namespace_name};
-use super::rules::Rule;
 use super::rules::parse::{self, BuiltInName, FaultFragment, RoleWord};
+use super::rules::{CLUSTER_DNS_RULE, Rule, UPSTREAM_DNS_RULE};
 use super::schedule::{MaintenanceWindow, RestartTurn, SECONDS_PER_DAY};
 use super::{ApiCredential, K3sSettings, NodeRole};
 use serde::Deserialize;
@@ -40,6 +40,7 @@ pub struct K3sKeys<'a> {
     pub pod_namespaces: &'a MaybeSpanned<Vec<String>>,
     pub pod_logs: &'a MaybeSpanned<bool>,
     pub ignored_workloads: &'a MaybeSpanned<Vec<String>>,
+    pub ignored_nodes: &'a MaybeSpanned<Vec<String>>,
     pub sandbox_warning: &'a MaybeSpanned<bool>,
     pub faults: &'a Option<Vec<FaultFragment>>,
     pub ignored_faults: &'a Option<Vec<Spanned<String>>>,
@@ -131,6 +132,7 @@ pub fn parse_config(
             Some(list) => parse_rules(list)?,
             None => Vec::new(),
         },
+        ignored_nodes: keys.get(|keys| keys.ignored_nodes).map(|key| key.value.clone()).unwrap_or_default(),
         ignored: match keys.last_list(|keys| keys.ignored_faults.as_ref()) {
             Some(list) => parse_ignored_rules(list)?,
             None => Vec::new(),
@@ -233,6 +235,7 @@ pub fn first_set_key(keys: &MergedTable<K3sKeys<'_>>) -> Option<(&'static str, S
         pod_namespaces,
         pod_logs,
         ignored_workloads,
+        ignored_nodes,
         sandbox_warning
     )
     .or_else(|| Some(("ignored_faults", ignored()?)))
@@ -246,7 +249,8 @@ fn parse_rules(list: LocatedList<'_, FaultFragment>) -> Result<Vec<Rule>, Config
 /// Checks that each name in `ignored_faults` is a built-in rule that may be ignored, and returns the names.
 fn parse_ignored_rules(list: LocatedList<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
     let mut built_in = parse::built_in_names();
-    built_in.push(BuiltInName { name: super::rules::CLUSTER_DNS_RULE.to_owned(), is_ignorable: true });
+    let probes = [CLUSTER_DNS_RULE, UPSTREAM_DNS_RULE];
+    built_in.extend(probes.map(|name| BuiltInName { name: name.to_owned(), is_ignorable: true }));
 
     let checked = |name: &Spanned<String>| {
         let Located { value, location: place } = list.locate(name);

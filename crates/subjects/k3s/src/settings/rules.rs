@@ -23,6 +23,8 @@ pub(crate) const BUILT_IN_RULES: &str = include_str!("faults.toml");
 
 /// The name under which `ignored_faults` turns off the DNS probe, which has a warning but no rule.
 pub const CLUSTER_DNS_RULE: &str = "cluster-dns";
+/// The name that turns off only the probe of the names outside the cluster.
+pub(crate) const UPSTREAM_DNS_RULE: &str = "upstream-dns";
 
 pub(crate) const ETCD_DAMAGED_RULE: &str = "etcd-damaged";
 const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED_RULE];

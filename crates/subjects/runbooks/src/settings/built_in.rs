@@ -36,32 +36,7 @@ pub(super) fn read(
         }
     };
     let k3s = select_k3s_subject(name, header, table, all_k3s)?;
-    let option = script_option(name, table)?;
-    let command = |verb| -> Vec<String> {
-        let words = [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned);
-        words.into_iter().chain(option.clone()).collect()
-    };
-
-    let settings = RunbookSettings {
-        runbook: Runbook {
-            name: name.to_owned(),
-            subject: k3s.subject.clone(),
-            description: entry.description.to_owned(),
-            undo: if entry.has_undo { command("undo") } else { Vec::new() },
-            limit: read_time_limit(table, Duration::from_mins(5))?,
-            verify: read_verify_time(table)?,
-            chosen_by: read_chosen_by(entry, table)?,
-            preventive: entry.is_preventive,
-        },
-        check: command("check"),
-        check_as_root: true,
-        run: command("run"),
-        as_persona: false,
-        persona_unit: None,
-        restart: entry.restarts_unit,
-        remember: if entry.has_remember_command { command("remember") } else { Vec::new() },
-        warning: entry.warning.map(|(cause, key)| (cause, key.to_owned())),
-    };
+    let settings = entry_settings(entry, table, k3s)?;
     let all = match table.get(|fragment| &fragment.workloads).filter(|located| !located.value.is_empty()) {
         Some(located) => {
             let each = located.value.iter().map(|workload| for_workload(settings.clone(), workload, k3s));
@@ -81,6 +56,42 @@ pub(super) fn read(
         never::check_command(&settings.run, is_approved).map_err(|error| header.error(error.to_string()))?;
     }
     Ok(all)
+}
+
+/// The settings of `entry` for `k3s`, with the keys that `table` sets.
+pub(super) fn entry_settings(
+    entry: &CatalogueEntry,
+    table: &MergedTable<&RunbookFragment>,
+    k3s: &K3sSubject<'_>,
+) -> Result<RunbookSettings, ConfigError> {
+    let name = entry.name;
+    let option = script_option(name, table)?;
+    let command = |verb| -> Vec<String> {
+        let words = [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned);
+        words.into_iter().chain(option.clone()).collect()
+    };
+
+    Ok(RunbookSettings {
+        runbook: Runbook {
+            name: name.to_owned(),
+            subject: k3s.subject.clone(),
+            description: entry.description.to_owned(),
+            undo: if entry.has_undo { command("undo") } else { Vec::new() },
+            limit: read_time_limit(table, Duration::from_mins(5))?,
+            verify: read_verify_time(table)?,
+            chosen_by: read_chosen_by(entry, table)?,
+            preventive: entry.is_preventive,
+        },
+        check: command("check"),
+        check_as_root: true,
+        run: command("run"),
+        as_persona: false,
+        persona_unit: None,
+        restart: entry.restarts_unit,
+        remember: if entry.copy.is_some() { command("remember") } else { Vec::new() },
+        warning: entry.warning.map(|(cause, key)| (cause, key.to_owned())),
+        is_default: false,
+    })
 }
 
 /// The last argument of the entry's commands, if they take one: `unedited_for=SECONDS` for `roll-back-config`, or else

@@ -50,6 +50,7 @@ fn runbook(check: &str) -> RunbookSettings {
         restart: false,
         remember: Vec::new(),
         warning: None,
+        is_default: false,
     }
 }
 

@@ -5,11 +5,11 @@
 //!   and again only after k3s has recovered. Holds, observe mode and the cool-down apply as to any step.
 //!   After a release it waits for systemd's next start, because the operator may have restored the datastore.
 //! * A k3s that has long been broken for an unknown reason gets a restart only as the first step of an incident, and
-//!   is never retried. Without that restart, it is left to its page and its runbooks.
+//!   is retried only after a release. Without that restart, it is left to its page and its runbooks.
 
 use super::facts::RestartBlocker;
 use super::moves::EpisodeMove;
-use super::{Subject, Warden};
+use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
 use crate::protocol::meaning::VerdictMeaning;
@@ -94,13 +94,26 @@ impl<C: StatementCodec> Warden<C> {
         subject: &Subject,
         assume_steps_renewed: bool,
     ) -> Result<(), RestartBlocker> {
+        if !subject.has_restart_left(true) {
+            return Err(RestartBlocker::Ladder);
+        }
         if subject.proposer.incidents.repairs.has_run_step {
             return Err(RestartBlocker::StepAlreadyRan);
         }
-        // A release lifts only the budget's limit, so report the budget only if nothing else blocks the restart.
         if !subject.has_restart_left(assume_steps_renewed) {
-            return Err(RestartBlocker::Ladder);
+            return Err(RestartBlocker::RestartUsed);
         }
         self.check_ladder_budgets(subject).map_err(RestartBlocker::Budget)
+    }
+
+    /// Whether k3s has a fault that only the trial restart can repair, and has used that restart. A release renews it.
+    pub(super) fn has_used_trial_restart(&self, subject: &Subject) -> bool {
+        let has_no_rule = |meaning| matches!(meaning, VerdictMeaning::NeedsOperator | VerdictMeaning::Unexplained);
+        let blocker = self.check_trial_restart(subject, false).err();
+
+        subject.policy.kind == SubjectKind::K3s
+            && matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_))
+            && self.quorum_reports_meaning(subject, has_no_rule)
+            && matches!(blocker, Some(RestartBlocker::StepAlreadyRan | RestartBlocker::RestartUsed))
     }
 }

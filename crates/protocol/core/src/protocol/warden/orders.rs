@@ -109,10 +109,14 @@ impl<C: StatementCodec> Warden<C> {
             let subject = self.subject(name);
             // A budget can be spent in any state, but only the next fault would make the subject Held.
             let lacks_budget = subject.ledger.allows(&subject.policy.budget, self.kernel.total_uptime()).is_err();
-            let is_in_repair = subject.state != EpisodeState::Healthy && self.ladder_paused_by(subject).is_none();
+            let needs_new_trial = self.has_used_trial_restart(subject);
+            let is_in_repair =
+                subject.state != EpisodeState::Healthy && self.ladder_paused_by(subject).is_none() && !needs_new_trial;
             let has_own_hold = self.kernel.hold_on_exactly(Some(name)).is_some();
             let paused_by = if has_own_hold {
                 None
+            } else if needs_new_trial {
+                Some(HeldBy::Ladder)
             } else {
                 match self.ladder_paused_by(subject) {
                     None if lacks_budget => Some(HeldBy::Budget),
@@ -121,6 +125,9 @@ impl<C: StatementCodec> Warden<C> {
             };
 
             self.kernel.release_budget(release, name, paused_by);
+            if needs_new_trial && !has_own_hold {
+                self.proposer_state_mut(name).incidents.repairs.has_run_step = false;
+            }
             if paused_by.is_some() && !is_in_repair {
                 self.resume_repairs(name);
             }

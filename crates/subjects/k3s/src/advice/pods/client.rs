@@ -28,7 +28,7 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// The time limit for connecting and getting the response's headers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time limit for a list of Events, for which the warnings wait.
+/// The time limit for a list of Events or Nodes, for which the warnings wait.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The API server is asked to end each watch after this long. It checks the credential and its permissions again when
 /// the watch is renewed.
@@ -126,13 +126,21 @@ pub(super) async fn list_events<T: DeserializeOwned>(
     target: &ApiTarget,
     namespace: &str,
     selector: &str,
-    mut on_event: impl FnMut(T),
+    on_event: impl FnMut(T),
 ) -> Result<(), PodReadError> {
-    let path = format!("{}/events?fieldSelector={selector}", api_path_prefix(namespace));
+    list_objects(target, format!("{}/events?fieldSelector={selector}", api_path_prefix(namespace)), on_event).await
+}
+
+/// Passes on each object of the list at `path`.
+pub(crate) async fn list_objects<T: DeserializeOwned>(
+    target: &ApiTarget,
+    path: String,
+    mut on_object: impl FnMut(T),
+) -> Result<(), PodReadError> {
     let listing = async {
         let response = send_request(target, Ok(path)).await?.ok_or_else(invalid_response)?;
         response
-            .for_each_object(LIST_TIMEOUT, &mut JsonSplitter::for_list(), |json| parse_json(json).map(&mut on_event))
+            .for_each_object(LIST_TIMEOUT, &mut JsonSplitter::for_list(), |json| parse_json(json).map(&mut on_object))
             .await
     };
 

@@ -35,7 +35,11 @@ pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) 
 }
 
 /// Opens the log of a container's run `number`. Refuses symbolic links, hard links and anything but a regular file.
-fn open_run_log(directory: &Path, Container { namespace, pod, uid, name }: &Container, number: u32) -> Option<File> {
+pub(crate) fn open_run_log(
+    directory: &Path,
+    Container { namespace, pod, uid, name }: &Container,
+    number: u32,
+) -> Option<File> {
     if ![namespace, pod, uid, name].into_iter().all(|part| is_object_name(part)) {
         return None;
     }
@@ -68,7 +72,7 @@ pub fn quote_errors(log: &[u8], has_failed: bool) -> Option<String> {
 
 /// Extracts what the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line
 /// continues.
-fn decode_cri_log(log: &str) -> String {
+pub(crate) fn decode_cri_log(log: &str) -> String {
     let mut complete_lines = String::new();
     let mut partial_stdout = String::new();
     let mut partial_stderr = String::new();

@@ -1,6 +1,6 @@
 //! Reads Kubernetes Events, which often hold the cause of a workload's failure.
 //!
-//! * A server looks for controllers that cannot create a pod ([`creation`]).
+//! * A server looks for controllers that cannot create a pod ([`creation`]), and for other [`recurring`] Events.
 //! * Any node looks for an Event that explains a failing pod ([`explanation`]), but only while one fails.
 //! * The right to list Events is optional. Without it, nothing is added to the report.
 //!
@@ -8,6 +8,7 @@
 
 mod creation;
 mod explanation;
+mod recurring;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use crate::probes::ApiTarget;
 use creation::CreationWatch;
 use explanation::Explanations;
 use futures_util::future::join_all;
+use recurring::{RecurringEvents, RecurringWatch};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,11 +44,20 @@ pub(super) struct KubernetesEvent {
     message: String,
     first_timestamp: UnixSeconds,
     last_timestamp: UnixSeconds,
+    series: Option<EventSeries>,
+}
+
+/// The repeats of an Event that was written through `events.k8s.io`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct EventSeries {
+    last_observed_time: UnixSeconds,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct EventMetadata {
+    namespace: String,
     creation_timestamp: UnixSeconds,
 }
 
@@ -69,9 +80,13 @@ impl KubernetesEvent {
     }
 
     /// The time of the last occurrence. An Event that was written through `events.k8s.io` has only a creation time
-    /// here.
+    /// until it repeats.
     fn last_occurred_at(&self) -> u64 {
-        if self.last_timestamp.0 == 0 { self.metadata.creation_timestamp.0 } else { self.last_timestamp.0 }
+        match &self.series {
+            Some(series) => series.last_observed_time.0,
+            None if self.last_timestamp.0 == 0 => self.metadata.creation_timestamp.0,
+            None => self.last_timestamp.0,
+        }
     }
 
     /// The message, without the prefix of an Event that stands for many.
@@ -80,11 +95,12 @@ impl KubernetesEvent {
     }
 }
 
-/// Polls one namespace for controllers that cannot create a pod. Only a server does this.
+/// Polls one namespace for Warning Events of other objects than pods. Only a server does this.
 #[derive(Debug)]
 struct ControllerWatch {
     namespace: String,
     creation: CreationWatch,
+    recurring: RecurringWatch,
     next_poll_at: Timestamp,
     /// Whether the API server has answered, even with a refusal.
     has_api_answered: bool,
@@ -106,6 +122,7 @@ impl EventWatch {
         let watch = |namespace| ControllerWatch {
             namespace,
             creation: CreationWatch::default(),
+            recurring: RecurringWatch::default(),
             next_poll_at: Timestamp::ZERO,
             has_api_answered: false,
         };
@@ -145,6 +162,7 @@ impl EventWatch {
         self.explanations.annotate_pods(report);
         for watch in &self.controllers {
             watch.creation.add_to_report(report, now);
+            watch.recurring.add_to_report(report);
             report.is_complete &= watch.has_api_answered;
         }
     }
@@ -159,7 +177,10 @@ impl ControllerWatch {
         }
         match result {
             Ok(()) => {}
-            Err(PodReadError::Forbidden) => self.creation = CreationWatch::default(),
+            Err(PodReadError::Forbidden) => {
+                self.creation = CreationWatch::default();
+                self.recurring = RecurringWatch::default();
+            }
             Err(_) => self.creation.note_unreadable(),
         }
 
@@ -175,12 +196,19 @@ impl ControllerWatch {
         self.next_poll_at = clock::now() + interval;
     }
 
-    /// Lists the failures to create a pod and, if there are any, the Events that may have ended them.
+    /// Lists the Warning Events and, if a pod cannot be created, the Events that may have ended that.
     async fn list_creation_events(&mut self, target: &ApiTarget) -> Result<(), PodReadError> {
         let mut listed = creation::CreationEvents::default();
-        list_events(target, &self.namespace, "reason%3DFailedCreate", |event| listed.add_failure(&event)).await?;
+        let mut others = RecurringEvents::default();
+        let on_warning = |event| {
+            if !listed.add_failure(&event) {
+                others.add(&event);
+            }
+        };
+        list_events(target, &self.namespace, "type%3DWarning", on_warning).await?;
 
         let now = clock::since_unix_epoch().as_secs();
+        self.recurring.update(others, now);
         if self.creation.needs_success_events(&listed, now) {
             let on_event = |event| listed.add_success(&event);
             list_events(target, &self.namespace, "reason%3DSuccessfulCreate", on_event).await?;

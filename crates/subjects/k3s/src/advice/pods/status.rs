@@ -171,8 +171,8 @@ struct RunState {
 }
 
 /// A timestamp in Unix seconds; 0 if it is missing or invalid.
-#[derive(Clone, Copy, Default)]
-pub(super) struct UnixSeconds(pub(super) u64);
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnixSeconds(pub(crate) u64);
 
 impl<'de> Deserialize<'de> for UnixSeconds {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -1,11 +1,13 @@
 //! Turns a report of failing pods into warnings, and decides which of them page.
 //!
 //! Each failing workload normally gets its own page. All evictions share one page, and workloads that begin to fail at
-//! about the same time share another. Pods that wait for a sandbox share a third.
+//! about the same time share another. Pods that wait for a sandbox share a third. A namespace has one
+//! page for the recurring Events of its other objects.
 
 use super::status::{EVICTION_REPORT_SECONDS, PENDING_GRACE};
 use super::{
-    FailingPod, FailingWorkload, PodFault, PodReadError, PodReport, SandboxHealth, UnreadableNamespace, Workload,
+    FailingPod, FailingWorkload, PodFault, PodReadError, PodReport, RecurringWarning, SandboxHealth,
+    UnreadableNamespace, Workload,
 };
 use crate::advice::warning;
 use crate::log::sandboxes::{QUIET_PERIOD, SandboxFailures};
@@ -92,6 +94,8 @@ impl WorkloadPager {
         for (failing, pod) in &single {
             warnings.push(workload_warning(failing, pod));
         }
+        let by_namespace = report.recurring.chunk_by(|one, other| one.object.namespace == other.object.namespace);
+        warnings.extend(by_namespace.filter_map(recurring_warning));
         for (failing, pod) in burst.iter().chain(&awaiting_sandbox) {
             warnings.push(Warning { page: false, ..workload_warning(failing, pod) });
         }
@@ -116,6 +120,19 @@ fn burst_warning(burst: &[(&FailingWorkload, &FailingPod)]) -> Option<Warning> {
     let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
                      the network, storage or a registry.";
     Some(Warning { error, ..warning::paging(BURST_KEY, text, next_step) })
+}
+
+/// The one warning about the recurring Events of a namespace. Its advice and its error are about the first.
+fn recurring_warning(events: &[RecurringWarning]) -> Option<Warning> {
+    let first = events.first()?;
+    let Workload { namespace, kind, name } = &first.object;
+    let describe = |event: &RecurringWarning| format!("{}/{} ({})", event.object.kind, event.object.name, event.reason);
+
+    let intro = format!("Warning Events have recurred in {namespace} for over 30 min: ");
+    let text = sentence![intro, abridged_list(events.iter().map(describe))];
+    let next_step =
+        format!("Run `kubectl -n {namespace} describe {}/{name}`, and read its events.", kind.to_lowercase());
+    Some(Warning { error: first.message.clone(), ..warning::paging(format!("events in {namespace}"), text, next_step) })
 }
 
 /// The keys of the warnings that are neither raised nor ruled out.

@@ -11,8 +11,12 @@ const HEADER_BYTES: usize = 12;
 /// The header after its id: recursion desired, and one question.
 const ONE_QUESTION: [u8; 10] = [1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
 const TYPE_A: u8 = 1;
+const TYPE_NS: u8 = 2;
 const TYPE_AAAA: u8 = 28;
 const CLASS_IN: u8 = 1;
+pub(crate) const SERVFAIL: u8 = 2;
+/// The name of the root zone, which has no label.
+pub(crate) const ROOT_ZONE: &str = "";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DnsFailure {
@@ -38,27 +42,37 @@ impl From<io::Error> for DnsFailure {
     }
 }
 
-/// Asks `server` for the address of `name`. Each query needs a new port, because the kernel keeps translating a known
-/// flow after its rule is gone.
+/// Asks `server` for the address of `name`, or for the name servers of [`ROOT_ZONE`]. Each query needs a new port,
+/// because the kernel keeps translating a known flow after its rule is gone.
 pub(super) async fn resolve_once(server: SocketAddr, name: &str) -> Result<(), DnsFailure> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
 
     let id = clock::now().as_nanos() as u16;
+    let record_type = match server {
+        _ if name == ROOT_ZONE => TYPE_NS,
+        SocketAddr::V4(_) => TYPE_A,
+        SocketAddr::V6(_) => TYPE_AAAA,
+    };
     // kube-proxy's REJECT fails the send as a DROP does. Only the ICMP error that follows tells them apart.
-    let sent = socket.send(&encode_query(id, name, if server.is_ipv4() { TYPE_A } else { TYPE_AAAA })).await;
+    let sent = socket.send(&encode_query(id, name, record_type)).await;
     let failure_if_silent = match sent {
         Ok(_) => DnsFailure::TimedOut,
         Err(error) => DnsFailure::from(error),
     };
 
-    tokio::time::timeout(RESPONSE_TIMEOUT, receive_response(&socket, id)).await.unwrap_or(Err(failure_if_silent))
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, receive_response(&socket, id)).await;
+    match response.unwrap_or(Err(failure_if_silent)) {
+        // A refusal or an empty answer also proves that the query was forwarded.
+        Err(DnsFailure::NoAddress { code }) if name == ROOT_ZONE && code != SERVFAIL => Ok(()),
+        result => result,
+    }
 }
 
 /// Encodes a DNS query with one question: the header, `name` as length-prefixed labels, the record type and the class.
 fn encode_query(id: u16, name: &str, record_type: u8) -> Vec<u8> {
-    let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
+    let labels = name.split_terminator('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
     id.to_be_bytes().into_iter().chain(ONE_QUESTION).chain(labels).chain([0, 0, record_type, 0, CLASS_IN]).collect()
 }
 

@@ -46,6 +46,8 @@ impl Node {
         Self {
             sample: Sample { ping: Probe::Off, livez: Probe::Off, readyz: Probe::Off, ..well() },
             facts: PodNetworkFacts {
+                coredns: None,
+                scheduling_obstacle: None,
                 dns: None,
                 flannel: Some(flannel),
                 node: Some(NodeAddresses {

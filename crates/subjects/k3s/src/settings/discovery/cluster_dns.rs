@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 /// containerd keeps each pod's `resolv.conf` below this directory, in k3s's data directory.
-const SANDBOXES_DIR: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
+pub(crate) const SANDBOXES_DIR: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
 
 /// The address of the cluster's DNS server, and the name to ask it for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,20 +28,9 @@ impl ClusterDns {
             return Self::discover_from_pods(root, data_dir);
         }
 
-        let mut address = None;
-        let mut domain = None;
-        for path in drop_ins::list_kubelet_files(root, &directory) {
-            for (key, value) in root.read_yaml(path).ok()? {
-                match key.as_str() {
-                    "clusterDNS" => address = value.into_scalars().into_iter().next(),
-                    "clusterDomain" => domain = value.into_scalars().into_iter().next(),
-                    _ => {}
-                }
-            }
-        }
-
-        let addresses = arguments.values("cluster-dns").last().or(address.as_deref())?;
-        let domain = arguments.values("cluster-domain").last().or(domain.as_deref())?;
+        let setting = |flag, key| kubelet_setting(root, data_dir, arguments, flag, key);
+        let addresses = setting("cluster-dns", "clusterDNS")?;
+        let domain = &setting("cluster-domain", "clusterDomain")?;
         Self::parse(addresses.split(',').next()?, domain)
     }
 
@@ -70,6 +59,23 @@ impl ClusterDns {
         }
         Some(Self { address: address.parse().ok()?, name })
     }
+}
+
+/// The value of a kubelet's `flag`, or else the first item of `key` in its configuration.
+pub(crate) fn kubelet_setting(
+    root: FileSystemRoot<'_>,
+    data_dir: &Path,
+    arguments: &KubeletArguments,
+    flag: &str,
+    key: &str,
+) -> Option<String> {
+    let mut configured = None;
+    for path in drop_ins::list_kubelet_files(root, &data_dir.join(drop_ins::KUBELET_DIR)) {
+        if let Some((_, value)) = root.read_yaml(path).ok()?.into_iter().rfind(|(name, _)| name == key) {
+            configured = value.into_scalars().into_iter().next();
+        }
+    }
+    arguments.values(flag).last().map(str::to_owned).or(configured)
 }
 
 #[cfg(test)]

@@ -46,7 +46,9 @@ pub enum RestartBlocker {
     AgentsObject(RestartObjection),
     /// A step has run in this incident.
     StepAlreadyRan,
-    /// The ladder's next step is no plain restart.
+    /// The restart has run for the same fault in an earlier incident.
+    RestartUsed,
+    /// The ladder does not begin with a plain restart.
     Ladder,
     /// Nothing else is in the way, so a release allows the restart.
     Budget(BudgetSpent),

@@ -351,6 +351,24 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 }
 
 #[test]
+fn a_release_gives_a_failing_k3s_one_more_restart() {
+    for pause in [Duration::ZERO, 5 * MIN] {
+        let mut bench = with_k3s();
+        bench.forecast_restart(true);
+        bench.suffers(NOT_READY, MIN);
+        bench.suffers(LONG_NOT_READY, MIN);
+        bench.pass(pause);
+        bench.suffers(NOT_READY, 5 * MIN);
+        bench.suffers(LONG_NOT_READY, 5 * MIN);
+        assert_eq!(bench.steps(), [RESTART]);
+
+        bench.order(OperatorOrder::Release { subject: Some(subject("k3s")) });
+        bench.suffers(LONG_NOT_READY, 30 * MIN);
+        assert_eq!(bench.steps(), [RESTART, RESTART]);
+    }
+}
+
+#[test]
 fn only_a_known_fix_is_planned_before_the_fault_is_confirmed() {
     for is_known_fix in [true, false] {
         let mut bench = with_k3s();

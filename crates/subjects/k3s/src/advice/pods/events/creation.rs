@@ -17,7 +17,7 @@ const REPORT_AFTER: u64 = 5 * 60;
 /// by when the less specific DNS warning would have paged for CoreDNS.
 const MIN_COREDNS_FAILURE_SPAN: u64 = 2 * 60;
 /// A failure that has not recurred for this long is over.
-const FAILURE_EXPIRY: u64 = 20 * 60;
+pub(super) const FAILURE_EXPIRY: u64 = 20 * 60;
 /// Maximum number of controllers that are kept for one namespace.
 const MAX_CONTROLLERS: usize = 1000;
 /// A CronJob reports the same reasons, but about its Jobs.
@@ -64,11 +64,13 @@ pub(super) struct CreationEvents {
 
 impl CreationEvents {
     /// Records a `FailedCreate` Event under its controller. Ignores further controllers once [`MAX_CONTROLLERS`] are
-    /// known.
-    pub(super) fn add_failure(&mut self, event: &KubernetesEvent) {
-        let Some(controller) = Controller::from_event(event) else { return };
+    /// known. Returns false for any other Event.
+    pub(super) fn add_failure(&mut self, event: &KubernetesEvent) -> bool {
+        let Some(controller) = Controller::from_event(event).filter(|_| event.reason == "FailedCreate") else {
+            return false;
+        };
         if self.failures.len() >= MAX_CONTROLLERS && !self.failures.contains_key(&controller) {
-            return;
+            return true;
         }
 
         let last_at = event.last_occurred_at();
@@ -78,6 +80,7 @@ impl CreationEvents {
             *newest = failure;
         }
         first_times.push(event.first_occurred_at());
+        true
     }
 
     pub(super) fn add_success(&mut self, event: &KubernetesEvent) {

@@ -11,7 +11,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// The reasons whose messages are safe to quote. They name volumes, Secrets or a network plugin's error, and the
 /// kubelet has expanded no variable in them.
-const QUOTED_REASONS: [&str; 6] = [
+pub(super) const QUOTED_REASONS: [&str; 6] = [
     "FailedAttachVolume",
     "FailedCreatePodSandBox",
     "FailedMapVolume",

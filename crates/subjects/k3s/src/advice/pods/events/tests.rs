@@ -229,3 +229,39 @@ proptest! {
         }
     }
 }
+
+/// The minutes at which the warning begins or ends, if an Event occurs at `minutes`, and is listed every minute.
+fn recurring_changes(kind: &str, minutes: &[u64], is_one_event: bool) -> Vec<u64> {
+    let occurrence = |first: u64, last: u64| {
+        let mut event = event(&controller(kind, "web"), "Failed", "token=s3cret", first * 60..=last * 60);
+        event.metadata.namespace = "shop".to_owned();
+        event
+    };
+    let mut watch = RecurringWatch::default();
+    let mut was_failing = false;
+
+    let is_change = |minute: &u64| {
+        let mut listed = RecurringEvents::default();
+        for at in minutes.iter().filter(|at| *at <= minute) {
+            listed.add(&occurrence(if is_one_event { minutes[0] } else { *at }, *at));
+        }
+        watch.update(listed, START + minute * 60);
+
+        let mut report = PodReport::default();
+        watch.add_to_report(&mut report);
+        assert!(report.recurring.iter().all(|warning| warning.message.is_none()));
+        let is_failing = !report.recurring.is_empty();
+        std::mem::replace(&mut was_failing, is_failing) != is_failing
+    };
+    (0..120).filter(is_change).collect()
+}
+
+#[test]
+fn an_event_of_another_object_warns_once_it_has_recurred_for_half_an_hour_without_a_break() {
+    for is_one_event in [true, false] {
+        assert_eq!(recurring_changes("Certificate", &[0, 5, 22, 39, 56], is_one_event), [39, 76]);
+        assert!(recurring_changes("Certificate", &[0, 1, 2, 29], is_one_event).is_empty());
+        assert!(recurring_changes("Certificate", &[0, 1, 2, 50, 51], is_one_event).is_empty());
+        assert!(recurring_changes("Pod", &[0, 10, 20, 30, 40], is_one_event).is_empty());
+    }
+}

@@ -1,0 +1,93 @@
+//! Finds the objects whose Warning Events keep recurring, such as a certificate that is not issued.
+//!
+//! Pods and Nodes are left out. Their own warnings have rules for what is a fault, and their Events recur without one.
+
+use super::KubernetesEvent;
+use super::creation::FAILURE_EXPIRY;
+use super::explanation::QUOTED_REASONS;
+use crate::advice::pods::{PodReport, RecurringWarning, Workload};
+use crate::settings::pods::{is_alphanumeric_word, is_object_name};
+use std::collections::BTreeMap;
+use zeta_bft_untrusted as untrusted;
+
+/// For how many seconds an Event must have recurred.
+const REPORT_AFTER: u64 = 30 * 60;
+/// A controller that uses `events.k8s.io` writes the repeats of an Event only every 30 minutes (client-go's
+/// `refreshTime`).
+const SERIES_EXPIRY: u64 = 35 * 60;
+/// Maximum number of objects and reasons that are kept for one namespace.
+const MAX_RECURRENCES: usize = 1000;
+
+#[derive(Clone, Debug)]
+struct Recurrence {
+    since: u64,
+    last_at: u64,
+    /// It is over unless it recurs before this time.
+    expires_at: u64,
+    message: Option<String>,
+}
+
+/// The Events of one list, by their object and reason. Some controllers write a new Event for each repeat.
+#[derive(Debug, Default)]
+pub(super) struct RecurringEvents(BTreeMap<(Workload, String), Recurrence>);
+
+impl RecurringEvents {
+    pub(super) fn add(&mut self, event: &KubernetesEvent) {
+        let object = &event.involved_object;
+        let namespace = &event.metadata.namespace;
+        let has_valid_names = [namespace, &object.name].into_iter().all(|name| is_object_name(name))
+            && [&object.kind, &event.reason].into_iter().all(|word| is_alphanumeric_word(word));
+        if !has_valid_names || ["Pod", "Node"].contains(&object.kind.as_str()) || self.0.len() >= MAX_RECURRENCES {
+            return;
+        }
+
+        let last_at = event.last_occurred_at();
+        let is_quoted = QUOTED_REASONS.contains(&event.reason.as_str()) || event.reason == "FailedCreate";
+        let listed = Recurrence {
+            since: event.first_occurred_at(),
+            last_at,
+            expires_at: last_at + if event.series.is_some() { SERIES_EXPIRY } else { FAILURE_EXPIRY },
+            message: is_quoted.then(|| untrusted::safe_line_with_end(event.text())),
+        };
+
+        let key = (Workload::for_controller(namespace, &object.kind, &object.name), event.reason.clone());
+        let known = self.0.entry(key).or_insert_with(|| listed.clone());
+        let since = known.since.min(listed.since);
+        if listed.last_at > known.last_at {
+            *known = listed;
+        }
+        known.since = since;
+    }
+}
+
+/// The Events of one namespace that have recurred recently.
+#[derive(Debug, Default)]
+pub(super) struct RecurringWatch {
+    current: RecurringEvents,
+    listed_at: u64,
+}
+
+impl RecurringWatch {
+    /// Takes the Events of a new list. One that had expired at the last list begins again, whatever its first time is.
+    pub(super) fn update(&mut self, mut listed: RecurringEvents, now: u64) {
+        listed.0.retain(|_, recurrence| now < recurrence.expires_at);
+        for (key, recurrence) in &mut listed.0 {
+            recurrence.since =
+                self.current.0.get(key).map_or(recurrence.since.max(self.listed_at), |known| known.since);
+        }
+
+        self.current = listed;
+        self.listed_at = now;
+    }
+
+    /// Adds the Events that have recurred for long enough, unless their workload is failing already.
+    pub(super) fn add_to_report(&self, report: &mut PodReport) {
+        for ((object, reason), Recurrence { since, last_at, message, .. }) in &self.current.0 {
+            if *last_at >= since + REPORT_AFTER && report.failing.iter().all(|failing| failing.workload != *object) {
+                let warning =
+                    RecurringWarning { object: object.clone(), reason: reason.clone(), message: message.clone() };
+                report.recurring.push(warning);
+            }
+        }
+    }
+}
