@@ -46,7 +46,7 @@ pub(super) struct Args {
     /// The unit that runs k3s, if it is not k3s.service or k3s-agent.service.
     #[arg(long)]
     unit: Option<String>,
-    /// Also turn on the runbooks that are safe on any node. This works on a k3s that is already guarded, too.
+    /// Also turn on the other runbooks that are safe on any node. This works on a k3s that is already guarded, too.
     #[arg(long)]
     safe_runbooks: bool,
     /// Also page for failing pods in kube-system. This lets the agents read the specifications of those pods.

@@ -98,7 +98,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         restarts_on_error: args.restart_on_error,
     };
     if subject.probe.as_ref().is_some_and(NewProbe::has_secret) {
-        let page = manual::page_path("repairs-reference.md");
+        let page = manual::page_path("repairs.md");
         return Err(Failure::new(
             "the probe seems to hold a secret, and every user can read node.toml. Nothing was changed",
         )

@@ -1,5 +1,5 @@
 //! Models an agent's probe of a service, and its samples of k3s, with their default intervals and grace periods. See
-//! docs/configuration-reference.md and docs/k3s-reference.md.
+//! docs/configuration.md and docs/k3s.md.
 
 use crate::systemd::{Cause, Unit};
 use std::time::Duration;

@@ -55,7 +55,7 @@ fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
 /// Another test checks that the reference lists exactly the keys that the parser accepts.
 #[test]
 fn configuration_keys_are_kept() {
-    let reference = std::fs::read_to_string(repository().join("docs/configuration-reference.md")).unwrap();
+    let reference = std::fs::read_to_string(repository().join("docs/configuration.md")).unwrap();
     let mut listing = Listing::default();
     for cell in reference.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next()) {
         cell.split('`').step_by(2).filter(|key| !key.is_empty()).for_each(|key| listing.add(key, [""; 0]));

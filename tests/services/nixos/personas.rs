@@ -138,7 +138,7 @@ fn a_page_secret_comes_from_the_named_file() {
 
 #[test]
 fn the_guides_rules_are_mounted_into_each_personas_unit() {
-    let guide = include_str!("../../../docs/vendor-clis.md");
+    let guide = include_str!("../../../docs/personas.md");
     let example = guide.split("```").find_map(|block| block.strip_prefix("nix\n")).unwrap();
     let node = with("", example);
 

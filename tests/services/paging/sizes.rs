@@ -1,4 +1,4 @@
-//! Tests the sizes in docs/paging-reference.md.
+//! Tests the sizes in docs/paging.md.
 
 use crate::delivery::SPOOL;
 use crate::write;

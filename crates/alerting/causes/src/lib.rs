@@ -2,7 +2,7 @@
 //!
 //! # Adding a warning
 //!
-//! 1. Add its row to `table.rs`, and to the tables in docs/commands.md and docs/paging-reference.md.
+//! 1. Add its row to `table.rs`, and to the tables in docs/commands.md and docs/operations.md.
 //! 2. Report it. An agent calls `WarningBoard::set`, and the warden's sources return a `Problem`.
 
 mod attention;

@@ -1,4 +1,4 @@
-//! One row for each cause. docs/paging-reference.md has the pages' part of this table for operators.
+//! One row for each cause. docs/operations.md has the pages' part of this table for operators.
 
 use super::Attention::{IfItLasts, IfUnintended, Needed, NotNeeded};
 use super::EndEvidence::{Staffed, SubjectWorks, Warden};

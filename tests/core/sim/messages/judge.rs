@@ -5,7 +5,7 @@
 //! * **M2** "Works again" follows real work, and never falls within a crash loop. If the subject came and went before
 //!   its page, it has stayed up clearly longer than it did then. After a steady fault, the notice comes at once.
 //! * **M3** Once the queue has drained, each destination's last message agrees with the alerter.
-//! * **M4** An outage gets no pages beyond those in docs/paging-reference.md. [`testkit::protocol::pager`] checks that each has
+//! * **M4** An outage gets no pages beyond those in docs/paging.md. [`testkit::protocol::pager`] checks that each has
 //!   news, and this judge counts them.
 
 use super::phones::{Message, Phones};

@@ -21,7 +21,7 @@ super::tests! {
 }
 
 const SCRIPTS: &str = "tests/node/system/cases/real_services";
-const MANUAL: [&str; 2] = ["docs/configuration.md", "docs/repairs-reference.md"];
+const MANUAL: &str = "docs/repairs.md";
 /// A recovery must outlast three failed probes and the page, and still end within twice the clock.
 const SHORT_CLOCK: u64 = 60;
 const SERVICES: &str = "postgresql redis-server nginx haproxy postfix logrotate socat";
@@ -46,9 +46,7 @@ pub(super) fn run(stage: &'static Stage, &Run { name, packages, script, clock }:
     let machine = stage.with_package_under(&[&packages::layer(stage, name, packages)?])?;
     stage::install(&machine)?;
     copy_into(&machine, &testkit::in_repository(SCRIPTS), "/opt");
-    for page in MANUAL {
-        copy_into(&machine, &testkit::in_repository(page), "/opt/real_services");
-    }
+        copy_into(&machine, &testkit::in_repository(MANUAL), "/opt/real_services");
     let node = Node::on(machine);
 
     let done = play(&node, script, clock)?;

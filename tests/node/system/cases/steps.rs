@@ -307,7 +307,7 @@ fn a_step_for_one_persona_cannot_write_to_another_home(stage: &'static Stage) ->
     assert!(!run(1) && !wrote("ottos"), "otto's home");
 
     // Make lior's home writable for repair steps, with the commands that the manual gives for a CLI installed there.
-    let page = include_str!("../../../../docs/configuration-reference.md");
+    let page = include_str!("../../../../docs/configuration.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("mkdir /etc/systemd/system/zeta-bft-rung@"));
     let commands: Vec<_> = lines.take_while(|line| *line != "```").collect();
     assert_eq!(commands.len(), 3, "{commands:?}");

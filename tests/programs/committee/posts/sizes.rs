@@ -1,4 +1,4 @@
-//! Tests that a tick gets, and can return, as much as docs/posts-and-fleet-reference.md promises.
+//! Tests that a tick gets, and can return, as much as docs/posts.md promises.
 
 use super::*;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Compares the keys in `docs/configuration-reference.md` with those that the parser accepts.
+//! Compares the keys in `docs/configuration.md` with those that the parser accepts.
 //!
 //! The parser's keys are read from its errors. Serde says whether it expected a map or a list in place of a wrong
 //! value, and lists a table's keys when it meets an unknown one.
@@ -8,7 +8,7 @@ use crate::fragments::Fragment;
 use crate::parse;
 use std::collections::{BTreeMap, BTreeSet};
 
-const PAGE: &str = include_str!("../../../../../docs/configuration-reference.md");
+const PAGE: &str = include_str!("../../../../../docs/configuration.md");
 
 /// Stands for a name that the operator chooses. No table has such a key.
 const NAME: &str = "NAME";

@@ -189,7 +189,7 @@ impl Judge {
                 self.detection_time() + HOUR.min(5 * MINUTE + 2 * outage)
             }
             // A resolved notice waits 10 s, and six times longer with each recurrence, or twice the longest good spell
-            // (docs/paging-reference.md).
+            // (docs/paging.md).
             Duty::Resolve => {
                 let recurrences =
                     |page: &Page| state.resolved_pages.iter().filter(|old| old.cause == page.cause).count();

@@ -8,7 +8,7 @@ configure() { (umask 077; echo "$1" >/etc/zeta-bft/keys/page-command-token); }
 fails_to_page() { [[ $(zeta-bft test-page) == 'command: failed: the page command failed: exit status: '[1-9] ]]; }
 
 systemd-run --unit smtp --service-type notify --property NotifyAccess=all python3 "$PWD/smtp.py"
-sed -n '/^## E-mail/,/^command_resolved/p' paging.md | sed -n '/^\[page\]/,$p' >/etc/zeta-bft/conf.d/page.toml
+sed -n '/^### E-mail/,/^command_resolved/p' paging.md | sed -n '/^\[page\]/,$p' >/etc/zeta-bft/conf.d/page.toml
 
 # The guide's URL, for a server without TLS on another port.
 url=$(sed -n 's,^mailtos\(://USER:PASSWORD@example.org\)?smtp=smtp.example.org,mailto\1:2525?smtp=127.0.0.1,p' paging.md)

@@ -32,7 +32,7 @@ configure_redis() {
 }
 
 # The line that the manual adds to a proxy's configuration.
-manual_line() { grep -o "$1[^\`]*" /opt/real_services/configuration.md; }
+manual_line() { grep -o "$1[^\`]*" /opt/real_services/repairs.md; }
 
 # application SUBJECT: serves the port after that of the proxy SUBJECT.
 application() {
@@ -89,7 +89,7 @@ start_services() {
 # The `zeta-bft guard` command that the manual's table gives for a unit.
 manual_command() {
     # shellcheck disable=SC2016 # The backticks are Markdown.
-    grep -F "| \`zeta-bft guard ${1%.service} " /opt/real_services/configuration.md | cut -d '`' -f 2 | grep .
+    grep -F "| \`zeta-bft guard ${1%.service} " /opt/real_services/repairs.md | cut -d '`' -f 2 | grep .
 }
 
 # guard SUBJECT: runs the manual's command. A further redis gets its own unit and port.

@@ -13,7 +13,7 @@ export RESTIC_PASSWORD=constructed RESTIC_REPOSITORY=/srv/restic
 paste() {
     local block
     block=$(awk -v text="$1" '/^```/ { if (index(block, text)) printf "%s", block; block = ""; is_in = /sh$/; next }
-        is_in { block = block $0 "\n" }' /opt/real_services/{configuration,repairs-reference}.md)
+        is_in { block = block $0 "\n" }' /opt/real_services/repairs.md)
     bash -ec "${block:?}" >/dev/null
 }
 
