@@ -70,5 +70,5 @@ fn profile() -> String {
 /// Such as `target/debug`.
 fn profile_directory() -> PathBuf {
     let test = env::current_exe().expect("/proc is mounted");
-    test.ancestors().nth(2).expect("cargo puts a test in PROFILE/deps").to_owned()
+    test.ancestors().nth(5).expect("cargo puts a test in PROFILE/build/PACKAGE/HASH/out").to_owned()
 }

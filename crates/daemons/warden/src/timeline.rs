@@ -290,7 +290,7 @@ mod tests {
             timelines.record_event(0, &event, None);
         }
         let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
-        let changed = "idle → suspect (accused)";
+        let changed = "idle → suspect (an agent reports it down)";
         assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
         let second = EpisodeId::new(WardenInstance(1), 2);
         assert_eq!(timelines.entries(&otto(), Some(second)).len(), 2);
