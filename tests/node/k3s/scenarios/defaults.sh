@@ -42,7 +42,7 @@ an_emptied_token_is_restored() {
     on server truncate --size 0 "$data/server/token"
     on server systemctl restart --no-block k3s
 
-    await prints restore-token repairs server
+    await prints 'runbook restore-token' on server zeta-bft history k3s
     await works server
     [[ $(on server cat "$data/server/token") == "$token" ]]
     within 600 prints 'was kept' on server zeta-bft history k3s
@@ -59,7 +59,7 @@ a_rollback_is_turned_on_after_the_fault() {
 
     put server /etc/zeta-bft/conf.d/runbooks.toml <<<$'[runbooks.roll-back-config]\nunedited_for = "1s"'
     apply server
-    await prints roll-back-config repairs server
+    await prints 'runbook roll-back-config' on server zeta-bft history k3s
     await works server
 }
 

@@ -4,7 +4,7 @@
 # use_resolver ADDRESS: the LAN's resolver moves there, and the server follows.
 use_resolver() {
     on router systemctl stop resolver &>/dev/null || on router ip address add 192.0.2.54/24 dev eth0
-    on router systemd-run --quiet --collect --unit resolver busybox dnsd -i "$1" -c /dev/null
+    on router systemd-run --quiet --collect --unit resolver /opt/guest/resolver "$1"
     on server tee /etc/resolv.conf <<<"nameserver $1" >/dev/null
 }
 
@@ -17,7 +17,7 @@ set_up() {
     add_worker spare server
     guard server
     guard worker
-    await on server grep --recursive --quiet --devices skip upstream_dns /var/lib/zeta-bft
+    within 600 on server grep --recursive --quiet --devices skip upstream_dns /var/lib/zeta-bft
 }
 
 # page_about TEXT
@@ -69,14 +69,20 @@ the_firewall_is_among_the_things_to_check() {
 lose_bridge_filtering() { on server sysctl --quiet net.bridge.bridge-nf-call-iptables=0; }
 has_bridge_filtering() { prints '= 1' on server sysctl net.bridge.bridge-nf-call-iptables; }
 
-a_release_allows_another_restart() {
-    lose_bridge_filtering
-    within 600 has_bridge_filtering
-    await is_healthy server
-    throughout 150 is_healthy server
+offers_release() { prints 'zeta-bft release k3s' pages server; }
+is_repaired_or_offered() { has_bridge_filtering || offers_release; }
 
-    lose_bridge_filtering
-    within 600 prints 'To allow the restart, run `zeta-bft release k3s' pages server
+# k3s's budget has two repairs.
+a_release_allows_another_restart() {
+    for _ in 1 2 3; do
+        await is_healthy server
+        throughout 30 is_healthy server
+        lose_bridge_filtering
+        within 600 is_repaired_or_offered
+        ! offers_release || break
+    done
+
+    fails prints 'When it is fixed' pages server
     prints 'repairs of k3s resume' on server zeta-bft release k3s --reason 'the page says so'
     await has_bridge_filtering
 }

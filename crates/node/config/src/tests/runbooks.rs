@@ -1,7 +1,7 @@
 //! Tests valid and invalid `[runbooks.NAME]` tables, and the catalogue of built-in k3s runbooks.
 
-use super::{complaint, paths, with};
-use crate::parse;
+use super::{NODE_USERS, complaint, paths, users, with};
+use crate::{Settings, parse, parse_files};
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_host::paths::Paths;
@@ -148,9 +148,13 @@ fn air_gapped_reaches_the_commands_of_prune_images_only_if_it_is_set() {
     assert!(complaint(&with("[runbooks.vacuum-journal]\nair_gapped = false")).contains("`air_gapped` belongs"));
 }
 
+fn node_settings(tables: &str) -> Settings {
+    parse_files(&[("node.toml", &with(&format!("{K3S}{tables}")))], &Paths::system(), &users(NODE_USERS)).unwrap()
+}
+
 /// The names of the runbooks that are on, and of those whose copies are saved, on a node with systemd.
 fn on_node(tables: &str) -> (Vec<String>, Vec<String>) {
-    let settings = parse(&with(&format!("{K3S}{tables}")), "node.toml", &Paths::system()).unwrap();
+    let settings = node_settings(tables);
     let names = |all: Vec<RunbookSettings>| all.into_iter().map(|settings| settings.runbook.name).collect();
     (names(settings.runbooks), names(settings.copying_runbooks))
 }
@@ -169,8 +173,7 @@ fn a_guarded_k3s_has_four_runbooks_and_the_copies_for_its_rollbacks() {
 #[test]
 fn a_default_runbook_yields_to_the_file() {
     let own = OWN.replace("runbooks.own", "runbooks.restore-token");
-    let settings = parse(&with(&format!("{K3S}{own}")), "node.toml", &Paths::system()).unwrap();
-    assert_eq!(settings.runbooks[3].run, ["/bin/fix"]);
+    assert_eq!(node_settings(&own).runbooks[3].run, ["/bin/fix"]);
 
     let many: Vec<_> = (0..31).map(|number| OWN.replace("own", &format!("own-{number}"))).collect();
     assert_eq!(on_node(&many.concat()).0.len(), 32);

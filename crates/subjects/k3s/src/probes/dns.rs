@@ -19,6 +19,8 @@ const PORT: u16 = 53;
 const QUERY_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval after a query that has passed, which keeps an idle agent cheap.
 const QUIET_INTERVAL: Duration = Duration::from_secs(40);
+/// The interval while the root zone has never been resolved. CoreDNS logs an error for each such query.
+const AIR_GAPPED_INTERVAL: Duration = Duration::from_mins(5);
 const RETRIES: usize = 2;
 
 /// What is known of the cluster's DNS at one sample.
@@ -69,7 +71,13 @@ impl DnsProber {
         }
 
         let has_ever_passed = *last_successful_query == self.query;
-        let interval = if self.last_result == Some(Ok(())) { QUIET_INTERVAL } else { QUERY_INTERVAL };
+        let interval = if self.last_result == Some(Ok(())) {
+            QUIET_INTERVAL
+        } else if query.name == query::ROOT_ZONE && !has_ever_passed {
+            AIR_GAPPED_INTERVAL
+        } else {
+            QUERY_INTERVAL
+        };
         if self.running_query.is_empty() && self.last_query_at.is_none_or(|at| now >= at + interval) {
             self.last_query_at = Some(now);
             let retries = if has_ever_passed { RETRIES } else { 0 };

@@ -352,19 +352,22 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 
 #[test]
 fn a_release_gives_a_failing_k3s_one_more_restart() {
-    for pause in [Duration::ZERO, 5 * MIN] {
+    // The fault returns at once, soon, or so late that only the budget is in the way.
+    for (pause, restarts) in [(Duration::ZERO, 1), (30 * S, 1), (5 * MIN, 2)] {
         let mut bench = with_k3s();
-        bench.forecast_restart(true);
-        bench.suffers(NOT_READY, MIN);
+        for _ in 0..3 {
+            bench.forecast_restart(true);
+            bench.suffers(NOT_READY, MIN);
+            bench.suffers(LONG_NOT_READY, MIN);
+            bench.pass(pause);
+        }
         bench.suffers(LONG_NOT_READY, MIN);
-        bench.pass(pause);
-        bench.suffers(NOT_READY, 5 * MIN);
-        bench.suffers(LONG_NOT_READY, 5 * MIN);
-        assert_eq!(bench.steps(), [RESTART]);
+        assert_eq!(bench.steps().len(), restarts, "{pause:?}");
 
         bench.order(OperatorOrder::Release { subject: Some(subject("k3s")) });
-        bench.suffers(LONG_NOT_READY, 30 * MIN);
-        assert_eq!(bench.steps(), [RESTART, RESTART]);
+        bench.suffers(LONG_NOT_READY, 5 * MIN);
+        bench.suffers(LONG_NOT_READY, MIN);
+        assert_eq!(bench.steps().len(), restarts + 1, "{pause:?}");
     }
 }
 
