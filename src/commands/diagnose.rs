@@ -69,7 +69,7 @@ enum Program {
 struct K3sArgs {
     /// What k3s runs as on the node. Default: inferred from the log.
     #[arg(long)]
-    role: Option<RoleArg>,
+    role: Option<NodeRole>,
     /// The state of the unit. Default: inferred from the log.
     #[arg(long)]
     state: Option<AssumedState>,
@@ -87,12 +87,6 @@ struct K3sArgs {
     ask: bool,
     #[command(flatten)]
     models: models::ModelSelection,
-}
-
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum RoleArg {
-    Server,
-    Agent,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -129,7 +123,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 /// Reads a k3s log from standard input, and prints what the built-in rules make of it. With `--ask`, also prints the
 /// models' opinions. With `--evidence`, only prints what they would be sent.
 fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
-    if args.state == Some(AssumedState::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
+    if args.state == Some(AssumedState::CutOff) && args.role == Some(NodeRole::Server) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")
         );
@@ -151,11 +145,7 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));
     }
 
-    let role = args.role.map(|role| match role {
-        RoleArg::Server => NodeRole::Server,
-        RoleArg::Agent => NodeRole::Agent,
-    });
-    let scenario = DiagnosisScenario::infer(role, args.state, &log);
+    let scenario = DiagnosisScenario::infer(args.role, args.state, &log);
     if !is_k3s_log(&log) {
         if scenario.is_pure_guess() && !args.ask && !args.evidence {
             return Err(Failure::new("no result, because the input has no line in a k3s log format").hint(LOG_HINT));

@@ -7,6 +7,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_own_units};
 use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::trusted_command::arguments_to_check;
+use zeta_bft_host::users::Account;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_rollback::{self as rollback, RollbackTarget};
 use zeta_bft_root::step::{check_root_may_run, persona};
@@ -94,7 +95,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
         };
         return match step {
             PersonaStep::Run { program, .. } => {
-                let user = login.map(|login| UserIds { uid: login.uid, gid: login.gid });
+                let user = login.map(|login| Account { uid: login.uid, gid: login.gid });
                 check_executable(program, user).map_err(StepProblem::Warning)
             }
             PersonaStep::Rollback if is_nix_build() => Ok(()),
@@ -140,16 +141,9 @@ fn is_nix_build() -> bool {
     std::env::var_os("NIX_BUILD_TOP").is_some()
 }
 
-/// The user and group with which a step runs.
-#[derive(Clone, Copy)]
-struct UserIds {
-    uid: u32,
-    gid: u32,
-}
-
 /// Checks that `user` may execute `program` and enter its parent directories. If `user` is `None`, any execute bit is
 /// enough.
-fn check_executable(program: &str, user: Option<UserIds>) -> Result<(), String> {
+fn check_executable(program: &str, user: Option<Account>) -> Result<(), String> {
     if is_nix_build() && !program.starts_with("/nix/store/") {
         return Ok(());
     }

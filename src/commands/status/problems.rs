@@ -128,16 +128,9 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
     held.map(problem).collect()
 }
 
-/// Converts the fleet's problems to those of `status`, omitting those that `listed` already reports.
+/// The fleet's problems, without those that `listed` already reports.
 pub(super) fn from_fleet_problems(fleet_problems: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.cause == kind && problem.subject.is_none());
-    let to_problem = |fleet_problem: FleetProblem| {
-        Problem::new(Cause::Fleet, Severity::Notice, fleet_problem.text, fleet_problem.next_step)
-            .with_start(fleet_problem.since_ms)
-    };
-    fleet_problems
-        .into_iter()
-        .filter(|fleet_problem| !fleet_problem.warden_problem_kind.is_some_and(is_listed))
-        .map(to_problem)
-        .collect()
+    let unlisted = fleet_problems.into_iter().filter(|found| !found.warden_problem_kind.is_some_and(is_listed));
+    unlisted.map(|found| found.problem).collect()
 }

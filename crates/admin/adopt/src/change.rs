@@ -255,11 +255,8 @@ impl<'a> Adopter<'a> {
 
     /// Writes a file atomically, with its directory. A private file gets mode 0600 and belongs to its one reader.
     fn write_file(&self, NewFile { path, text, private_to }: &NewFile) -> Result<(), AdoptError> {
-        if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory).map_err(AdoptError::io(path))?;
-        }
         let mode = if private_to.is_some() { 0o600 } else { 0o644 };
-        files::replace(path, text.as_bytes(), mode).map_err(AdoptError::io(path))?;
+        files::replace_with_parents(path, text.as_bytes(), mode).map_err(AdoptError::io(path))?;
         std::os::unix::fs::lchown(path, *private_to, None).map_err(AdoptError::io(path))?;
 
         (self.print_line)(&format!("wrote {}", path.display()));

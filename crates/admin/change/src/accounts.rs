@@ -169,8 +169,5 @@ fn write_if_absent(path: &str, text: &str) -> Result<(), Failure> {
     if path.exists() {
         return Ok(());
     }
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(io_failure("write", path))?;
-    }
-    files::replace(path, text.as_bytes(), 0o644).map_err(io_failure("write", path))
+    files::replace_with_parents(path, text.as_bytes(), 0o644).map_err(io_failure("write", path))
 }

@@ -1,7 +1,8 @@
 //! Findings, their groups, and the report that `doctor` prints.
 
 use serde::Serialize;
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_host::ownership::FileReadError;
 
 /// This and [`IF_ONLY_OURS`] are what the operator should confirm before changing a file's owner or mode.
@@ -14,78 +15,47 @@ pub(super) const NO_HEARTBEAT_ID: &str = "no-heartbeat";
 /// The ID of warnings about an unguarded unit that has failed, or a low disk. They also leave the exit code at 0.
 pub(crate) const NODE_WATCH_ID: &str = "node-watch";
 
-/// The severity of a finding, lowest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum FindingLevel {
-    Ok,
-    /// The check could not run, so it neither passed nor failed.
-    Skipped,
-    /// The node works, but needs attention.
-    Warning,
-    /// Something is broken, or a safety guarantee does not hold.
-    Error,
-}
-
-impl FindingLevel {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Skipped => "skipped",
-            Self::Warning => "warning",
-            Self::Error => "error",
-        }
+closed_set!(
+    /// The severity of a finding, lowest first.
+    #[derive(Serialize)]
+    #[serde(rename_all = "lowercase")]
+    FindingLevel {
+        Ok = "ok",
+        /// The check could not run, so it neither passed nor failed.
+        Skipped = "skipped",
+        /// The node works, but needs attention.
+        Warning = "warning",
+        /// Something is broken, or a safety guarantee does not hold.
+        Error = "error",
     }
-}
+);
 
-/// The part of the node that a check is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum CheckGroup {
-    /// Configuration files, roster, keys and journal.
-    Configuration,
-    Users,
-    /// Excess privileges of the daemons' users.
-    Rights,
-    /// The units, as systemd has loaded them.
-    Units,
-    /// The CA and credential with which agents probe k3s.
-    K3s,
-    /// systemd and D-Bus.
-    Bus,
-    /// Directories, sockets and metrics ports of the running daemons.
-    Runtime,
-    Clock,
-    Disk,
-    /// Required kernel features.
-    Kernel,
-    /// Observe or act mode, and the repairs that observe mode would have made.
-    Mode,
-}
-
-impl CheckGroup {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Configuration => "configuration",
-            Self::Users => "users",
-            Self::Rights => "rights",
-            Self::Units => "units",
-            Self::K3s => "k3s",
-            Self::Bus => "bus",
-            Self::Runtime => "runtime",
-            Self::Clock => "clock",
-            Self::Disk => "disk",
-            Self::Kernel => "kernel",
-            Self::Mode => "mode",
-        }
+closed_set!(
+    /// The part of the node that a check is about.
+    #[derive(Serialize)]
+    #[serde(rename_all = "lowercase")]
+    CheckGroup {
+        /// Configuration files, roster, keys and journal.
+        Configuration = "configuration",
+        Users = "users",
+        /// Excess privileges of the daemons' users.
+        Rights = "rights",
+        /// The units, as systemd has loaded them.
+        Units = "units",
+        /// The CA and credential with which agents probe k3s.
+        K3s = "k3s",
+        /// systemd and D-Bus.
+        Bus = "bus",
+        /// Directories, sockets and metrics ports of the running daemons.
+        Runtime = "runtime",
+        Clock = "clock",
+        Disk = "disk",
+        /// Required kernel features.
+        Kernel = "kernel",
+        /// Observe or act mode, and the repairs that observe mode would have made.
+        Mode = "mode",
     }
-}
-
-impl fmt::Display for CheckGroup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+);
 
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

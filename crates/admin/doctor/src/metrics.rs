@@ -23,37 +23,25 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE: usize = 4 * 1024 * 1024;
 
 /// Why a daemon's metrics cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScrapeError {
     /// Another process holds the metrics port.
+    #[error("in use by another process")]
     PortTaken,
+    #[error("{0}")]
     Failed(String),
-}
-
-impl From<String> for ScrapeError {
-    fn from(why: String) -> Self {
-        Self::Failed(why)
-    }
-}
-
-impl std::fmt::Display for ScrapeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::PortTaken => "in use by another process",
-            Self::Failed(why) => why,
-        })
-    }
 }
 
 /// Checks that a running daemon serves its metrics at `address`. `is_bound` says that the daemon is known to have bound
 /// that port. Otherwise a bad response is blamed on another process holding the port.
 pub(super) async fn scrape(role: &DaemonRole, address: SocketAddr, is_bound: bool) -> Result<(), ScrapeError> {
-    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timeout_text(TIMEOUT))?;
-    let stream = stream.map_err(|error| error.to_string())?;
+    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await;
+    let stream = stream.map_err(|_| ScrapeError::Failed(timeout_text(TIMEOUT)))?;
+    let stream = stream.map_err(|error| ScrapeError::Failed(error.to_string()))?;
 
     match MetricsPage::fetch(stream, address, TIMEOUT).await {
         Ok(page) if is_page_of_daemon(role, &page, is_bound) => Ok(()),
-        Err(why) if is_bound => Err(why.into()),
+        Err(why) if is_bound => Err(ScrapeError::Failed(why)),
         _ => Err(ScrapeError::PortTaken),
     }
 }

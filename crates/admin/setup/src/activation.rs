@@ -57,10 +57,7 @@ pub fn save_known_units(paths: &Paths, known: &BTreeSet<String>) -> io::Result<(
 pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
     for persona in settings.personas.keys() {
         let marker = stopped_persona_marker(&settings.paths, persona.as_str());
-        if let Some(directory) = marker.parent() {
-            std::fs::create_dir_all(directory)?;
-        }
-        files::replace(&marker, b"", 0o644)?;
+        files::replace_with_parents(&marker, b"", 0o644)?;
     }
     Ok(())
 }

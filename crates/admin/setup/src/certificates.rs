@@ -9,9 +9,7 @@
 //!   certificate, and accepts only inspectors whose certificate it has (pinning).
 
 use super::load_or_generate_key;
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::roster::Roster;
@@ -159,7 +157,7 @@ fn check_certificate(
 }
 
 fn create_directory(path: &Path, mode: u32) -> Result<(), CertifyError> {
-    let made = DirBuilder::new().recursive(true).mode(mode).create(path);
+    let made = files::create_directories(path, mode);
     made.map_err(|source| CertifyError::Io { path: path.to_owned(), source })
 }
 

@@ -17,9 +17,8 @@ pub mod systemctl;
 #[cfg(test)]
 mod tests;
 
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, lchown};
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeta_bft_config::roster::{self, RosterFileError, RosterKeys};
@@ -173,7 +172,7 @@ fn load_or_generate_key(path: &Path, written: &mut Vec<PathBuf>) -> Result<Signi
 }
 
 fn create_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
-    DirBuilder::new().recursive(true).mode(mode).create(path).map_err(SetupError::io(path))
+    files::create_directories(path, mode).map_err(SetupError::io(path))
 }
 
 /// Gives `directory`, and the entries directly in it, to an account. Does not follow symbolic links.

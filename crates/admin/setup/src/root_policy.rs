@@ -7,9 +7,7 @@ use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_host::paths::{Paths, root_policy_path};
 use zeta_bft_policy::types::SubjectName;
-use zeta_bft_root::policy::{
-    self, CompiledPolicy, PolicyStore, RootLadderStep, RootPolicy, RootSubjectKind, Runbook, Subject,
-};
+use zeta_bft_root::policy::{self, CompiledPolicy, PolicyStore, RootPolicy, RootSubjectKind, Runbook, Subject};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
 /// Creates the store for the policy that the root services use. This store builds the policy from the configuration
@@ -75,7 +73,7 @@ pub fn from_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) 
         uid: subject.uid,
         exit_zero: subject.exit_zero,
         k3s_data: k3s_data(name),
-        ladder: subject.ladder.iter().cloned().map(RootLadderStep).collect(),
+        ladder: subject.ladder.clone(),
     };
     let subjects = policy.subjects.iter().map(subject).collect();
     RootPolicy { digest: policy.digest.to_string(), acts: policy.mode == Mode::Act, subjects, runbooks: Vec::new() }

@@ -4,7 +4,7 @@
 //! docs/protocol.md) or another action holds the lock. For a HANG the process gets SIGKILL at once, because a hung
 //! process would use up the whole stop timeout.
 
-use super::pid1::{CommandOutcome, StopMode, SupervisorError, UnitName, UnitSupervisor};
+use super::pid1::{StopMode, SupervisorError, UnitName, UnitSupervisor};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -122,10 +122,10 @@ pub(super) async fn run_command(
     let output = output.finish().await;
 
     let program = command.get_program().to_string_lossy().into_owned();
-    match outcome {
-        CommandOutcome::Succeeded => Ok(output),
-        CommandOutcome::Failed { how } => Err(RungError::Failed { program, how, output }.into()),
-        CommandOutcome::TimedOut => Err(RungError::OverTime { program, limit, output }.into()),
-        CommandOutcome::Interrupted => Err(SupervisorError::Stopping.into()),
+    let Some(status) = outcome? else { return Err(RungError::OverTime { program, limit, output }.into()) };
+    if status.exit_status() == Some(0) {
+        return Ok(output);
     }
+    let how = rung::describe_exit(status.exit_status(), status.terminating_signal());
+    Err(RungError::Failed { program, how, output }.into())
 }

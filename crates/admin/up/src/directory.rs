@@ -7,8 +7,8 @@
 //!   them in node.toml. One-run settings go in `conf.d`, and the next run without the flag removes them.
 
 use super::UpError;
-use std::fs::{DirBuilder, OpenOptions, Permissions, TryLockError};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{OpenOptions, Permissions, TryLockError};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
@@ -70,14 +70,14 @@ pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<Lock
     check_socket_length(&paths.operator_socket())?;
 
     for path in [paths.state(), paths.run(), paths.config()] {
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(UpError::io(path))?;
+        files::create_directories(path, 0o700).map_err(UpError::io(path))?;
     }
     let lock = take_lock(&paths.state().join("up.lock"))?;
 
     let first_run = !setup::is_initialised(paths);
     let config_file = options.config.as_deref().map(config::files::read_argument).transpose()?;
     let conf_d = paths.conf_d();
-    DirBuilder::new().recursive(true).mode(0o700).create(&conf_d).map_err(UpError::io(&conf_d))?;
+    files::create_directories(&conf_d, 0o700).map_err(UpError::io(&conf_d))?;
     write_or_remove(&conf_d.join(DRILL_OVERRIDE_FILE), options.drill.then_some(DRILL_OVERRIDE_TEXT))?;
 
     if first_run {

@@ -14,7 +14,6 @@ mod command;
 mod ending;
 mod error;
 
-pub(super) use command::CommandOutcome;
 pub(super) use ending::StopMode;
 pub use error::SupervisorError;
 

@@ -1,7 +1,7 @@
 //! The two clocks. Waits use the one that never jumps, and Unix time is for display and for the next warden.
 
 use std::time::Duration;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Timestamp, millis};
 use zeta_bft_outages::ClockReading;
 
 /// A point in time on both clocks, which may be before this boot.
@@ -37,8 +37,7 @@ impl Moment {
 
     /// The earlier moment that had this reading of the boot clock.
     pub(super) fn at_boot_time(self, boot: Timestamp) -> Self {
-        ClockReading { boot, unix_ms: self.unix_ms.saturating_sub(saturating_millis(self.since_boot_time(boot))) }
-            .into()
+        ClockReading { boot, unix_ms: self.unix_ms.saturating_sub(millis(self.since_boot_time(boot))) }.into()
     }
 
     /// The reading of the boot clock, which is zero for a time before this boot.
@@ -53,8 +52,4 @@ impl Moment {
     pub(super) fn earlier(self, other: Self) -> Self {
         if other.is_before(self) { other } else { self }
     }
-}
-
-pub(super) fn saturating_millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

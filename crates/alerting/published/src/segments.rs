@@ -4,9 +4,9 @@
 //! record begins with a line break, so one that was cut short spoils no other.
 
 use serde::Serialize;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 use zeta_bft_host::polled::PolledFile;
@@ -47,7 +47,7 @@ impl SegmentLog {
     }
 
     pub fn append(&self, record: &impl Serialize) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        files::create_directories(&self.dir, 0o700)?;
         let now_ms = clock::unix_ms();
         let has_room = |begun_ms| fs::metadata(self.segment_path(begun_ms)).is_ok_and(|file| file.len() < FULL_BYTES);
 

@@ -34,13 +34,12 @@ pub use zeta_bft_core::protocol::view::OverallStatus;
 
 use committee::WardenKnowledge;
 use overview::NodeOverview;
-use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::markers;
 use zeta_bft_core::protocol::policy::{KindName, Mode, Policy};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Vote;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp, millis};
 use zeta_bft_core::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, WardenView};
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_core::wire::v1;
@@ -68,7 +67,7 @@ impl ViewContext<'_> {
     }
 
     fn age_ms(&self, at: Timestamp) -> u64 {
-        saturating_millis(self.now.saturating_since(at))
+        millis(self.now.saturating_since(at))
     }
 }
 
@@ -178,7 +177,7 @@ pub fn subject_view(
         reason: Some(status.reason.to_owned()).filter(|reason| !reason.is_empty()),
         margin: status.margin,
         resume_at: quota_reset_time(status).map(rfc3339_s),
-        deadline_ms: status.deadline.map(|at| saturating_millis(at.saturating_since(context.now))),
+        deadline_ms: status.deadline.map(|at| millis(at.saturating_since(context.now))),
         ..v1::SubjectView::default()
     }
     .with_assessment(status.health)
@@ -197,7 +196,7 @@ pub(crate) fn verdict_view(
         verdict: Known(attestation.verdict),
         fault_class: attestation.class.map(Known),
         evidence: Known(attestation.evidence),
-        age_ms: saturating_millis(now.saturating_since(attestation.observed_at)),
+        age_ms: millis(now.saturating_since(attestation.observed_at)),
         reason: Known(attestation.reason),
     }
 }
@@ -262,10 +261,6 @@ pub fn without_ages(view: &v1::QuorumView) -> v1::QuorumView {
     // shows that the agent is silent.
     view.notes.clear();
     view
-}
-
-fn saturating_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn saturating_u32(n: usize) -> u32 {

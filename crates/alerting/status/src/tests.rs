@@ -12,6 +12,7 @@ use super::site::LocalSetup;
 use super::tracker::ProblemTracker;
 use super::*;
 use crate::problems::{Problem, Severity};
+use std::time::Duration;
 use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{DuePage, PageTrigger, Topic};
 use zeta_bft_causes::{Cause, EndEvidence};

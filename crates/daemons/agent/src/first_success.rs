@@ -2,7 +2,7 @@
 //!
 //! The record is in the agent's own directory, so a persona cannot lose it with its home.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
@@ -71,16 +71,14 @@ impl FirstSuccessRecord {
 
         let Self { file, content, fact, .. } = self.clone();
         tokio::task::spawn_blocking(move || {
-            if let Err(error) = if is_saved { write_record(&file, &content) } else { files::remove(&file) } {
+            let changed = if is_saved {
+                files::replace_with_parents(&file, content.as_bytes(), 0o600)
+            } else {
+                files::remove(&file)
+            };
+            if let Err(error) = changed {
                 tracing::warn!(path = %file.display(), %error, "cannot record whether {fact}");
             }
         });
     }
-}
-
-pub(crate) fn write_record(file: &Path, content: &str) -> std::io::Result<()> {
-    if let Some(directory) = file.parent() {
-        std::fs::create_dir_all(directory)?;
-    }
-    files::replace(file, content.as_bytes(), 0o600)
 }

@@ -63,30 +63,27 @@ impl AgentMetrics {
 
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
+        // Registers a gauge for each k3s and label value. It is -1 until the first sample.
+        let unknown_gauges = |registry: &mut _, name, help, label, values: &[&str]| {
+            let gauges = FixedFamily::<Gauge, 2>::per_subject(registry, name, help, &k3s, label, values);
+            for subject in &k3s {
+                values.iter().for_each(|value| gauges.set([subject, value], -1));
+            }
+            gauges
+        };
+
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
         let checks: Vec<_> = HealthCheck::ALL.iter().map(|check| check.as_str()).collect();
-        let k3s_probe = FixedFamily::per_subject(&mut registry, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
+        let k3s_probe = unknown_gauges(&mut registry, "zeta_bft_k3s_probe", help, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
-        let k3s_warnings = FixedFamily::per_subject(
-            &mut registry,
-            "zeta_bft_k3s_warnings",
-            help,
-            &k3s,
-            "cause",
-            &Vec::from_iter(Cause::subject_warnings()),
-        );
+        let causes: Vec<_> = Cause::subject_warnings().map(Cause::as_str).collect();
+        let k3s_warnings = unknown_gauges(&mut registry, "zeta_bft_k3s_warnings", help, "cause", &causes);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = PROBLEM_CONDITIONS.map(|(kind, _)| kind);
-        let k3s_condition = FixedFamily::per_subject(
-            &mut registry,
-            "zeta_bft_k3s_node_condition",
-            help,
-            &k3s,
-            "condition",
-            &conditions,
-        );
+        let k3s_condition =
+            unknown_gauges(&mut registry, "zeta_bft_k3s_node_condition", help, "condition", &conditions);
 
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
         let k3s_headroom = FixedFamily::per_subject(
@@ -99,24 +96,14 @@ impl AgentMetrics {
         );
 
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
-        let k3s_workloads = FixedFamily::per_subject(
-            &mut registry,
-            "zeta_bft_k3s_failing_workloads",
-            help,
-            &k3s,
-            "fault",
-            PodFault::ALL,
-        );
+        let faults: Vec<_> = PodFault::ALL.iter().map(|fault| fault.as_str()).collect();
+        let k3s_workloads = unknown_gauges(&mut registry, "zeta_bft_k3s_failing_workloads", help, "fault", &faults);
         let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
         let k3s_pods: FixedFamily<Gauge, 1> =
             FixedFamily::with_label(&mut registry, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
 
         for name in k3s {
-            PodFault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
             k3s_pods.set([name], -1);
-            checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
-            Cause::subject_warnings().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
-            conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
             EvictionResource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
         }
 

@@ -45,10 +45,7 @@ pub(super) fn spawn_saver(path: PathBuf) -> watch::Sender<Option<Envelope>> {
 
 /// Replaces the file atomically and syncs it.
 fn save(path: &Path, receipt: &Envelope) -> std::io::Result<()> {
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory)?;
-    }
-    files::replace(path, &encode_envelope(receipt), 0o644)
+    files::replace_with_parents(path, &encode_envelope(receipt), 0o644)
 }
 
 #[cfg(test)]

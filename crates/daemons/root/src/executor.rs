@@ -92,12 +92,11 @@ impl Executor {
     ) -> Result<(), ExecutorError> {
         set_status(|| "ready; no action requested yet".to_owned());
         let units_to_watch = self.policy.subjects.iter().map(|subject| {
-            let ladder = subject.ladder.iter().map(|step| &step.0);
-            let mut watched =
-                UnitToWatch::new(&subject.name, &subject.unit, subject.kind == RootSubjectKind::Wrapper, ladder);
+            let is_wrapper = subject.kind == RootSubjectKind::Wrapper;
+            let mut watched = UnitToWatch::new(&subject.name, &subject.unit, is_wrapper, subject.ladder.iter());
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
             watched.repair_step_units.extend(runbooks.flat_map(Runbook::unit_names));
-            watched.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
+            watched.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
             watched
         });
         let mut unit_events = self.systemd.watch(units_to_watch.collect());

@@ -11,8 +11,7 @@ pub use store::{PolicyStore, fingerprint, is_saved, keep_saving};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_policy::action::{Action, Consent, RungPolicy};
-use zeta_bft_policy::encoding::EncodedAction;
+use zeta_bft_policy::action::RungPolicy;
 use zeta_bft_policy::evidence::ExitZero;
 use zeta_bft_policy::types::SubjectName;
 
@@ -56,7 +55,6 @@ impl RootPolicy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Runbook {
     pub name: String,
-    #[serde(with = "subject_name")]
     pub subject: SubjectName,
     pub check: Vec<String>,
     pub check_limit: Duration,
@@ -98,17 +96,15 @@ impl Runbook {
 /// A watched unit and its ladder of repair steps, as root needs them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subject {
-    #[serde(with = "subject_name")]
     pub name: SubjectName,
     pub kind: RootSubjectKind,
     pub unit: String,
     /// If the subject is a persona, the user that its repair steps run as.
     pub uid: Option<u32>,
-    #[serde(with = "ExitZeroJson")]
     pub exit_zero: ExitZero,
     /// The k3s data directory, which limits the files that a step may move or copy.
     pub k3s_data: PathBuf,
-    pub ladder: Vec<RootLadderStep>,
+    pub ladder: Vec<RungPolicy>,
 }
 
 /// The kinds of subject that the executor and its repair steps need to tell apart.
@@ -117,70 +113,4 @@ pub enum RootSubjectKind {
     Wrapper,
     K3s,
     Other,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RootLadderStep(#[serde(with = "RungPolicyJson")] pub RungPolicy);
-
-// Private mirrors of the protocol's types, for serde's `remote` derive. They provide a JSON form without making the
-// public types implement `Serialize`.
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "RungPolicy")]
-struct RungPolicyJson {
-    #[serde(with = "action")]
-    action: Action,
-    #[serde(with = "ConsentJson")]
-    consent: Consent,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "EncodedAction")]
-enum ActionJson {
-    Restart,
-    ResetFailed,
-    Run { argv: Vec<String>, limit: Duration },
-    Stop,
-    MoveAside { path: String },
-    CopyAside { path: String },
-    Page,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Consent")]
-enum ConsentJson {
-    Quorum,
-    QuorumAndOperator,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "ExitZero")]
-enum ExitZeroJson {
-    Operator,
-    Fault,
-}
-
-mod action {
-    use super::{Action, ActionJson};
-    use serde::{Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(action: &Action, serializer: S) -> Result<S::Ok, S::Error> {
-        ActionJson::serialize(&action.clone().into(), serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Action, D::Error> {
-        ActionJson::deserialize(deserializer).map(Action::from)
-    }
-}
-
-mod subject_name {
-    use super::SubjectName;
-    use serde::{Deserialize as _, Deserializer, Serializer, de};
-
-    pub(super) fn serialize<S: Serializer>(name: &SubjectName, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(name.as_str())
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SubjectName, D::Error> {
-        SubjectName::new(&String::deserialize(deserializer)?).map_err(de::Error::custom)
-    }
 }

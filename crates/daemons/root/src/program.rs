@@ -201,17 +201,11 @@ pub(crate) fn run_step(store: &PolicyStore, instance: &str, persona_only: bool) 
         output.retain(|c| c == '\n' || c == '\t' || !c.is_control());
     }
     let _ = write!(io::stdout(), "{output}").and_then(|()| io::stdout().flush());
-    warn_on_error("the step ran, but its output cannot be saved", &output_file, save_output(&output_file, &output));
+    // Only root may read the file, because the text is not masked until it reaches the warden.
+    let saved = files::replace_with_parents(&output_file, output.as_bytes(), 0o600);
+    warn_on_error("the step ran, but its output cannot be saved", &output_file, saved);
 
     if has_succeeded { Ok(()) } else { Err(output.into()) }
-}
-
-/// Saves a step's output. Only root may read the file, because the text is not masked until it reaches the warden.
-fn save_output(file: &Path, output: &str) -> io::Result<()> {
-    if let Some(directory) = file.parent() {
-        std::fs::create_dir_all(directory)?;
-    }
-    files::replace(file, output.as_bytes(), 0o600)
 }
 
 /// Prints any error in `result` as a warning, because a step must not fail just because its output cannot be saved, for

@@ -40,15 +40,8 @@ pub enum RungError {
     #[error("cannot run `{program}`: {source}")]
     NotRun { program: String, source: io::Error },
     /// A user other than root could replace the program.
-    #[error("refusing to run `{}` as root: {} {why} (fix: {fix})", program.display(), step.display())]
-    NotRoots {
-        program: PathBuf,
-        /// The offending directory, link or file on the program's path.
-        step: PathBuf,
-        why: String,
-        /// A command or edit that makes the path writable by root only.
-        fix: String,
-    },
+    #[error("refusing to run `{}` as root: {} {} (fix: {})", .0.program.display(), .0.offending_path.display(), .0.why, .0.fix)]
+    NotRoots(UntrustedFile),
     #[error("`{program}` failed with {how}: {}", output_tail(output))]
     Failed {
         program: String,
@@ -102,7 +95,7 @@ pub(super) fn find_step_by_instance<'a>(
     policy.subjects.iter().find_map(|subject| {
         let number =
             (0..subject.ladder.len()).find(|number| steps::instance_name(&subject.name, *number) == instance)?;
-        let step = &subject.ladder[number].0;
+        let step = &subject.ladder[number];
         steps::runs_in_own_unit(&step.action).then_some((subject, step))
     })
 }
@@ -189,9 +182,7 @@ async fn run_with_limit(command: Command, limit: Duration) -> Result<String, Run
 /// Checks that root may run `argv`: no other user can modify the program, or a file that it names.
 pub fn check_root_may_run(file_system: &FileSystemView, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
-    trusted_command::check_only_root_can_change(file_system, program, arguments).map_err(
-        |UntrustedFile { program, offending_path: step, why, fix }| RungError::NotRoots { program, step, why, fix },
-    )
+    trusted_command::check_only_root_can_change(file_system, program, arguments).map_err(RungError::NotRoots)
 }
 
 /// The end of a command's output, at most [`MAX_QUOTED_BYTES`] bytes long.

@@ -362,10 +362,10 @@ impl<B: Backend> Engine<B> {
             }
             WardenEffect::Publish { subject, episode } => self.subscribers.publish(subject, episode),
             WardenEffect::PublishReceipt(receipt) => {
-                self.subscribers.publish_receipt(&receipt);
+                self.subscribers.broadcast(&receipt);
                 self.parts.receipts.insert(receipt);
             }
-            WardenEffect::ForwardStatement(statement) => self.subscribers.show(&statement),
+            WardenEffect::ForwardStatement(statement) => self.subscribers.broadcast(&statement),
             WardenEffect::Reply { to, answer } => {
                 if let Some(caller) = self.waiting_callers.remove(&to) {
                     // Ignore the error if the caller has disconnected.

@@ -28,11 +28,7 @@ impl Default for LookupLimiter {
 }
 
 /// Permission to make one query to systemd for a caller's identity. It is released on drop.
-#[derive(Debug)]
-struct LookupPermit {
-    _total: OwnedSemaphorePermit,
-    _user: OwnedSemaphorePermit,
-}
+type LookupPermit = [OwnedSemaphorePermit; 2];
 
 impl LookupLimiter {
     /// Runs `lookup`, a query to systemd, within the total and per-user concurrency limits. A D-Bus call cannot be
@@ -55,7 +51,7 @@ impl LookupLimiter {
     async fn acquire_permit(&self, uid: u32) -> LookupPermit {
         let user = acquire(self.user_semaphore(uid)).await;
         let total = acquire(Arc::clone(&self.total)).await;
-        LookupPermit { _total: total, _user: user }
+        [total, user]
     }
 
     /// The semaphore that limits the lookups of `uid`. It exists only while that user has a lookup in progress.

@@ -1,11 +1,7 @@
 //! Metrics of the warden.
 
-mod labels;
 mod posts;
 
-pub(crate) use labels::REFUSAL_LABELS;
-
-use labels::label_or_other;
 use posts::PostsMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,7 +13,7 @@ use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::warden::{Refusal, WardenEvent};
 use zeta_bft_net::exposition::{Exposition, into_exposition};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, new_registry, register, seconds_histogram};
@@ -105,8 +101,7 @@ impl WardenMetrics {
         let downtime =
             FixedFamily::with_label(&mut registry, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
         let help = "Repairs that were not started, by reason";
-        let refused =
-            FixedFamily::with_label(&mut registry, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
+        let refused = FixedFamily::with_label(&mut registry, "zeta_bft_repairs_refused", help, "reason", Refusal::ALL);
         let help = "Time from the quorum's decision to the new process";
         let repair_duration = register(&mut registry, "zeta_bft_repair_duration_seconds", help, seconds_histogram());
         let help = "Time from the oldest counted observation to the quorum's decision";
@@ -170,7 +165,9 @@ impl WardenMetrics {
             WardenEvent::Rejected { reason, .. } => self.committee.count_rejection(*reason),
             WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.increment([subject.as_str(), kind]),
             WardenEvent::SessionOpened { .. } => {}
-            WardenEvent::Refused { reason, .. } => self.refused.increment([label_or_other(REFUSAL_LABELS, reason)]),
+            WardenEvent::Refused { reason, .. } => {
+                self.refused.increment([Refusal::from_word(reason).unwrap_or(Refusal::Other).as_str()]);
+            }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 self.repairs.increment([subject.as_str(), action.as_str(), outcome.as_str()]);
                 self.repair_duration.observe(took.as_secs_f64());

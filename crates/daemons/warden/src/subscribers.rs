@@ -59,18 +59,9 @@ impl Subscribers {
         }
     }
 
-    /// Sends a receipt that is on disk to all watchers.
-    pub(crate) fn publish_receipt(&mut self, receipt: &Envelope) {
-        self.broadcast(receipt);
-    }
-
-    /// Sends an agent's statement to all watchers, so that they can detect a conflicting version of it.
-    pub fn show(&mut self, statement: &Envelope) {
-        self.broadcast(statement);
-    }
-
-    /// Sends a statement to all watchers, and drops those that are gone or whose queue is full.
-    fn broadcast(&mut self, statement: &Envelope) {
+    /// Sends a statement to all watchers, and drops those that are gone or whose queue is full. A receipt must be
+    /// on disk first. An agent's statement is sent so that the watchers can detect a conflicting version of it.
+    pub(crate) fn broadcast(&mut self, statement: &Envelope) {
         self.watchers.retain(|agent, watcher| {
             let kept_up = watcher.try_send(statement.clone()).is_ok();
             if !kept_up && !watcher.is_closed() {
@@ -119,7 +110,7 @@ mod tests {
         let (watcher, mut heard) = mpsc::channel(WATCHER_QUEUE);
         subscribers.watch(subject("vera/agent"), watcher);
         subscribers.publish(subject("lior"), statement(4));
-        subscribers.publish_receipt(&statement(5));
+        subscribers.broadcast(&statement(5));
         for n in [2, 3, 4, 5] {
             assert_eq!(heard.try_recv().unwrap(), statement(n));
         }
@@ -133,7 +124,7 @@ mod tests {
         subscribers.hold_back_episodes();
         subscribers.publish(subject("otto"), statement(1));
         subscribers.publish(subject("otto"), statement(2));
-        subscribers.publish_receipt(&statement(3));
+        subscribers.broadcast(&statement(3));
         subscribers.release_episodes();
         subscribers.publish(subject("lior"), statement(4));
         assert_eq!(std::iter::from_fn(|| heard.try_recv().ok()).collect::<Vec<_>>(), [3, 2, 4].map(statement));

@@ -3,7 +3,6 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Paths, ServiceManager};
@@ -20,7 +19,7 @@ pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
 
 /// Stores the counts, and creates the file's directory if it is missing.
 pub(super) fn write<T: Serialize + DeserializeOwned>(file: &Path, counts: &T) -> io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
+    zeta_bft_host::files::create_directories(file.parent().unwrap_or(file), 0o700)?;
     StoredFile::new(file).write(counts)
 }
 

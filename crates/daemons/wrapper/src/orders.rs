@@ -7,33 +7,23 @@ use tokio::sync::watch;
 use zeta_bft_host::clock;
 use zeta_bft_published::pause::TickOrders;
 
-pub(crate) struct OrderWatch {
-    wakes: watch::Receiver<()>,
-}
+/// Completes once the orders pass `test`. It tests them now, after each wake, and when a pause ends by itself.
+pub(crate) async fn wait_for(wakes: &mut watch::Receiver<()>, job: &TickJob, test: impl Fn(&TickOrders) -> bool) {
+    loop {
+        wakes.mark_unchanged();
+        let orders = read(job).await;
+        if test(&orders) {
+            return;
+        }
 
-impl OrderWatch {
-    pub fn new(wakes: watch::Receiver<()>) -> Self {
-        Self { wakes }
-    }
-
-    /// Completes once the orders pass `test`. It tests them now, after each wake, and when a pause ends by itself.
-    pub async fn wait_for(&mut self, job: &TickJob, test: impl Fn(&TickOrders) -> bool) {
-        loop {
-            self.wakes.mark_unchanged();
-            let orders = read(job).await;
-            if test(&orders) {
-                return;
-            }
-
-            // A pause is read again at each interval, because the wall clock can step, and a wake can be lost.
-            let next_read = orders.pause.map(|pause| {
-                let left_ms = pause.until_ms.map_or(u64::MAX, |until| until.saturating_sub(clock::unix_ms()));
-                job.wrapper.settings.tick_interval.min(std::time::Duration::from_millis(left_ms))
-            });
-            tokio::select! {
-                _ = self.wakes.changed() => {}
-                () = tokio::time::sleep(next_read.unwrap_or_default()), if next_read.is_some() => {}
-            }
+        // A pause is read again at each interval, because the wall clock can step, and a wake can be lost.
+        let next_read = orders.pause.map(|pause| {
+            let left_ms = pause.until_ms.map_or(u64::MAX, |until| until.saturating_sub(clock::unix_ms()));
+            job.wrapper.settings.tick_interval.min(std::time::Duration::from_millis(left_ms))
+        });
+        tokio::select! {
+            _ = wakes.changed() => {}
+            () = tokio::time::sleep(next_read.unwrap_or_default()), if next_read.is_some() => {}
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the persona's ticks and waits between them, on a node without guard posts.
 
 use crate::job::TickJob;
-use crate::orders::{self, OrderWatch};
+use crate::orders;
 use crate::run::brief;
 use crate::schedule::backoff::TickBackoff;
 use crate::tick::{CompletedTick, TickPipeline};
@@ -18,18 +18,19 @@ pub(crate) async fn run(mut pipeline: TickPipeline, job: TickJob, socket: Socket
     let settings = &job.wrapper.settings;
     let mut pace =
         TickPace { backoff: TickBackoff::new(settings.tick_interval, settings.blocked_retry_max), tested_repair: None };
-    let mut orders = OrderWatch::new(pipeline.progress.wakes.subscribe());
+    let mut wakes = pipeline.progress.wakes.subscribe();
 
     brief::wait_for_committee_start(&job).await;
     while socket.is_there() && !*job.stopped.borrow() {
         if orders::read(&job).await.pause.is_some() {
             pipeline.skip_for_pause(&job).await;
-            job.unless_stopped(orders.wait_for(&job, |orders| orders.pause.is_none() || !socket.is_there())).await;
+            let is_over = |orders: &TickOrders| orders.pause.is_none() || !socket.is_there();
+            job.unless_stopped(orders::wait_for(&mut wakes, &job, is_over)).await;
             continue;
         }
 
         let ends_tick = |orders: &TickOrders| orders.pause.as_ref().is_some_and(|pause| pause.ends_running_tick);
-        let verdict = match pipeline.run_tick_until(&job, orders.wait_for(&job, ends_tick)).await {
+        let verdict = match pipeline.run_tick_until(&job, orders::wait_for(&mut wakes, &job, ends_tick)).await {
             Some(CompletedTick::Judged(_, verdict)) => Some(verdict),
             Some(CompletedTick::Skipped) => None,
             None => continue,
@@ -38,9 +39,10 @@ pub(crate) async fn run(mut pipeline: TickPipeline, job: TickJob, socket: Socket
         pipeline.write_notes(&job.wrapper).await;
 
         let served = pipeline.served_request(&job.persona);
+        let ends_wait = |orders: &TickOrders| orders.pause.is_some() || orders.tick_asked_ms != served;
         tokio::select! {
             _ = pace.await_next_tick(&mut pipeline, &job, verdict) => {}
-            () = orders.wait_for(&job, |orders| orders.pause.is_some() || orders.tick_asked_ms != served) => {}
+            () = orders::wait_for(&mut wakes, &job, ends_wait) => {}
         }
     }
 }

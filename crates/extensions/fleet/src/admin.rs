@@ -11,7 +11,6 @@ pub mod change;
 pub(crate) mod membership;
 pub mod plan;
 
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_host::lock::FileLock;
@@ -53,7 +52,7 @@ pub(crate) fn lock_directory(directory: &Path) -> Result<Option<FileLock>, Setup
 }
 
 fn make_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
-    std::fs::DirBuilder::new().recursive(true).mode(mode).create(path).map_err(file_error(path))
+    files::create_directories(path, mode).map_err(file_error(path))
 }
 
 /// Replaces the whole file, unless the file already contains `text`.

@@ -12,7 +12,6 @@ use crate::paths::FleetPaths;
 use crate::settings::{EtcdEndpoint, FleetSettings};
 use encoding_rs::UTF_8;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PublicKey;
@@ -51,7 +50,7 @@ pub fn load_key(paths: &FleetPaths) -> Result<Option<SigningKey>, IdentityError>
 }
 
 pub fn load_or_create_key(paths: &FleetPaths) -> Result<SigningKey, IdentityError> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(paths.state_dir());
+    let created = files::create_directories(paths.state_dir(), 0o700);
     created.map_err(|error| IdentityError::File { path: paths.state_dir(), problem: error.to_string() })?;
 
     if let Some(key) = load_key(paths)? {

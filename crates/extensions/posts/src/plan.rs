@@ -151,8 +151,3 @@ impl Default for FailoverTiming {
         Self { retry: minutes(1), retry_max: minutes(15), min_stay: minutes(10), max_rate_limit_wait: minutes(1) }
     }
 }
-
-/// Converts a duration to milliseconds, the scheduler's unit of time.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}

@@ -1,9 +1,10 @@
 //! The scheduler state that all guard posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
 
 use super::facts::WardenOrders;
-use super::plan::{PersonaPlan, Placement, PostsPlan, millis};
+use super::plan::{PersonaPlan, Placement, PostsPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_core::protocol::types::millis;
 use zeta_bft_harness::daily::{DayCount, UsageCounts};
 use zeta_bft_harness::settings::DailyLimits;
 use zeta_bft_published::recent_ticks::RecentTicks;

@@ -14,9 +14,8 @@
 
 use super::state::PostsState;
 use serde::{Deserialize, Serialize};
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::{backoff, clock, files};
@@ -87,7 +86,7 @@ impl StateStore {
         &self,
         mut change: impl FnMut(LoadedState) -> (PostsState, T),
     ) -> io::Result<(PostsState, T)> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        files::create_directories(&self.dir, 0o700)?;
         for attempt in 0..MAX_UPDATE_ATTEMPTS {
             self.wait_for_other_writers(backoff::exponential_delay(WRITER_WAIT, attempt, 16 * WRITER_WAIT))?;
             let draft = self.dir.join(format!("{DRAFT_PREFIX}{}", unique_id()?));

@@ -8,8 +8,9 @@ use toml::Spanned;
 use zeta_bft_diagnosis::settings::DiagnosisFragment;
 use zeta_bft_fleet::settings::FleetFragment;
 use zeta_bft_harness::fragments::PersonaFragment;
+use zeta_bft_k3s::NodeRole;
 use zeta_bft_k3s::settings::keys::CredentialFragment;
-use zeta_bft_k3s::settings::rules::parse::{FaultFragment, RoleWord};
+use zeta_bft_k3s::settings::rules::parse::FaultFragment;
 use zeta_bft_paging::settings::PageFragment;
 use zeta_bft_posts::settings::fragments::{ModelLineFragment, PostsFragment};
 use zeta_bft_runbooks::settings::RunbookFragment;
@@ -58,7 +59,7 @@ pub(super) struct SubjectFragment {
     pub ladder: Option<Vec<Spanned<RungFragment>>>,
     #[serde(default)]
     pub budget: BudgetFragment,
-    pub role: MaybeSpanned<RoleWord>,
+    pub role: MaybeSpanned<NodeRole>,
     pub data_dir: MaybeSpanned<String>,
     pub api: MaybeSpanned<String>,
     pub ca: MaybeSpanned<String>,

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use toml::Table;
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -204,7 +203,7 @@ fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper_digest: Option<Stri
             wrapper: wrapper_digest,
         };
 
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(runtime_directory(paths, daemon))?;
+        zeta_bft_host::files::create_directories(runtime_directory(paths, daemon), 0o755)?;
         let file = loaded_file(paths, daemon);
         // If the write fails, the file of an earlier process must not describe this one.
         file.remove()?;

@@ -66,7 +66,7 @@ pub async fn measure_local_disks(
 }
 
 fn is_remote(mount: &Mount) -> bool {
-    host::is_remote_type(&mount.fs_type)
+    host::is_remote_type(&mount.first.fs_type)
 }
 
 /// The local file systems that are writable or once were, by device. `is_sandbox_view` says that `mounts` are those of
@@ -77,15 +77,16 @@ fn local_file_systems(
     was_writable: impl Fn(&LocalDisk) -> bool,
 ) -> BTreeMap<FileSystemId, LocalDisk> {
     // An overlay shows the space of another file system, which is listed itself unless the overlay is the root.
-    let is_overlay_of_other = |mount: &Mount| mount.fs_type == "overlay" && mount.path != "/";
-    let is_local =
-        |mount: &&Mount| !is_remote(mount) && !is_overlay_of_other(mount) && !mount.path.starts_with(OWN_MOUNTS_PREFIX);
+    let is_overlay_of_other = |mount: &Mount| mount.first.fs_type == "overlay" && mount.first.path != "/";
+    let is_local = |mount: &&Mount| {
+        !is_remote(mount) && !is_overlay_of_other(mount) && !mount.first.path.starts_with(OWN_MOUNTS_PREFIX)
+    };
 
     let mut disks = BTreeMap::new();
     for mount in mounts.iter().filter(is_local) {
-        let Mount { device, path, .. } = mount;
-        let pool = match mount.source.split('/').next() {
-            Some(zfs_pool) if mount.fs_type == "zfs" => zfs_pool.to_owned(),
+        let host::Mount { file_system: device, path, .. } = &mount.first;
+        let pool = match mount.first.source.split('/').next() {
+            Some(zfs_pool) if mount.first.fs_type == "zfs" => zfs_pool.to_owned(),
             _ => device.to_string(),
         };
         let new = LocalDisk { device: *device, path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
@@ -93,10 +94,11 @@ fn local_file_systems(
         let disk = disks.entry(*device).or_insert(new);
         disk.other_paths.extend(mount.paths().filter(|path| **path != disk.path).cloned());
         // The disk counts as read-only only if each of its mounts is.
-        disk.is_read_only &= if is_sandbox_view { !mount.is_writable } else { mount.is_read_only };
+        disk.is_read_only &= if is_sandbox_view { !mount.first.is_writable } else { mount.first.is_read_only };
     }
 
-    let is_writable = |device: FileSystemId| mounts.iter().any(|mount| mount.device == device && mount.is_writable);
+    let is_writable =
+        |device: FileSystemId| mounts.iter().any(|mount| mount.first.file_system == device && mount.first.is_writable);
     disks.retain(|device, disk| is_writable(*device) || was_writable(disk));
     disks
 }
@@ -104,8 +106,9 @@ fn local_file_systems(
 /// The mount points of `device` whose lookup crosses no remote mount. A mount point that the sandbox covers with
 /// another device is not among them.
 fn reachable_paths(mounts: &[Mount], device: FileSystemId) -> Vec<PathBuf> {
-    let remote = || mounts.iter().filter(|mount| is_remote(mount) && mount.path != "/").flat_map(Mount::paths);
-    let paths = mounts.iter().filter(|mount| mount.device == device).flat_map(Mount::paths).map(PathBuf::from);
+    let remote = || mounts.iter().filter(|mount| is_remote(mount) && mount.first.path != "/").flat_map(Mount::paths);
+    let paths =
+        mounts.iter().filter(|mount| mount.first.file_system == device).flat_map(Mount::paths).map(PathBuf::from);
     paths.filter(|path| remote().all(|above| !path.starts_with(above))).collect()
 }
 
@@ -113,7 +116,7 @@ fn reachable_paths(mounts: &[Mount], device: FileSystemId) -> Vec<PathBuf> {
 fn containing_device(mounts: &[Mount], directory: &Path) -> Option<FileSystemId> {
     let all = mounts.iter().flat_map(|mount| mount.paths().map(move |path| (path, mount)));
     let (_, holder) = all.filter(|(path, _)| directory.starts_with(path)).max_by_key(|(path, _)| path.len())?;
-    Some(holder.device)
+    Some(holder.first.file_system)
 }
 
 #[cfg(test)]

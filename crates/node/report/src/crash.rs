@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{OutputLimits, journalctl, systemctl};
 use zeta_bft_k3s::settings::discovery::secrets::read_secrets;
-use zeta_bft_status::response::details::{QuotedLineKind, UnwritableDisk};
+use zeta_bft_status::response::details::{QuotedLineKind, RunDetails};
 use zeta_bft_untrusted::mask::KnownSecrets;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
@@ -51,41 +51,9 @@ pub(crate) struct RunQuery {
     pub(crate) probe_line: Option<String>,
 }
 
-/// How a run ended, and what it logged. All text is masked.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct CrashDetails {
-    pub(crate) exit_code: Option<i32>,
-    pub(crate) signal: Option<i32>,
-    /// When the process failed, in Unix milliseconds.
-    pub(crate) at_ms: Option<u64>,
-    pub(crate) error_line: Option<String>,
-    pub(crate) quoted: QuotedLineKind,
-    /// Such as `8080 is held by node (pid 7, shop.service)`.
-    pub(crate) port_holder: Option<String>,
-    pub(crate) probe_line: Option<String>,
-    pub(crate) disk: Option<UnwritableDisk>,
-    /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
-    #[serde(skip)]
-    pub(crate) last_lines: Vec<String>,
-}
-
-impl CrashDetails {
-    /// The error line, if it identifies the fault, so that a different line would mean a different fault. The last line
-    /// of a killed process does not, because it can be anything.
-    pub(crate) fn cause_line(&self) -> Option<&str> {
-        let identifies_fault = match self.quoted {
-            QuotedLineKind::Error => true,
-            QuotedLineKind::LastLine => self.exit_code.is_some(),
-            QuotedLineKind::UsualLine => false,
-        };
-        if identifies_fault { self.error_line.as_deref() } else { None }
-    }
-}
-
 /// Reads from the journal how `run` ended and what it logged. `None` if the subject is not configured, or this user
 /// finds no such run.
-pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<CrashDetails> {
+pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<RunDetails> {
     let name = settings.policy.named(&run.subject).ok()?;
     let policy = settings.policy.subject(&name)?;
     // The journal has only a unit's primary name, and the configuration may have an alias.
@@ -120,10 +88,10 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     }
 
     let running_unit = run.is_running.then(|| unit.to_owned());
-    Some(CrashDetails {
+    Some(RunDetails {
         disk: read_on_thread(move || disk::find_unwritable_disk(&running_unit?)).await.flatten(),
         error_line,
-        quoted: quoted.unwrap_or_default(),
+        error_line_kind: quoted.unwrap_or_default(),
         port_holder: port::find_holder(unit, &log.text, &probe).await,
         probe_line: run.probe_line.as_deref().map(|line| secrets.mask(line)),
         last_lines: masked_last_lines(&log.text),
@@ -144,7 +112,7 @@ async fn read_on_thread<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'st
 }
 
 /// The invocation id and exit status of the unit's last process that failed.
-async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, CrashDetails)> {
+async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, RunDetails)> {
     let fields = "--output-fields=EXIT_CODE,EXIT_STATUS,INVOCATION_ID";
     let options = ["--output=export", "--lines=1", fields, "_PID=1", PROCESS_EXIT];
     let commands = ["COMMAND=ExecStart", "COMMAND=ExecStartPre"];
@@ -156,15 +124,15 @@ async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, C
 }
 
 /// Parses systemd's journal entry about a failed process into its invocation id and exit status.
-fn parse_failure(entry: &[String]) -> Option<(String, CrashDetails)> {
+fn parse_failure(entry: &[String]) -> Option<(String, RunDetails)> {
     let status = export_field(entry, "EXIT_STATUS")?.parse().ok()?;
     let has_exited = export_field(entry, "EXIT_CODE")? == "exited";
 
-    let crash = CrashDetails {
+    let crash = RunDetails {
         exit_code: has_exited.then_some(status),
         signal: (!has_exited).then_some(status),
-        at_ms: Some(entry_time_us(entry)? / 1000),
-        ..CrashDetails::default()
+        ended_ms: Some(entry_time_us(entry)? / 1000),
+        ..RunDetails::default()
     };
     Some((export_field(entry, "INVOCATION_ID")?.to_owned(), crash))
 }
@@ -295,13 +263,13 @@ mod tests {
 
     #[test]
     fn the_last_line_of_a_killed_run_does_not_tell_its_faults_apart() {
-        let killed = CrashDetails {
+        let killed = RunDetails {
             error_line: Some("GET /".into()),
-            quoted: QuotedLineKind::LastLine,
-            ..CrashDetails::default()
+            error_line_kind: QuotedLineKind::LastLine,
+            ..RunDetails::default()
         };
         assert_eq!(killed.cause_line(), None);
-        assert_eq!(CrashDetails { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
+        assert_eq!(RunDetails { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
     }
 
     fn error_line_of_failed_service(text: &str) -> String {
@@ -349,7 +317,7 @@ mod tests {
     #[tokio::test]
     async fn the_last_ten_lines_are_masked_and_never_leave_the_process() {
         let log = "early\n".repeat(5) + "password: |\n" + &"  swordfish\n".repeat(9) + "\n\x1b[2Jbye\n";
-        let crash = CrashDetails { last_lines: masked_last_lines(&log), ..CrashDetails::default() };
+        let crash = RunDetails { last_lines: masked_last_lines(&log), ..RunDetails::default() };
         assert_eq!(crash.last_lines, [["[masked]"; 9].as_slice(), &["bye"]].concat());
 
         let mut sent = Vec::new();
@@ -362,7 +330,7 @@ mod tests {
         let parse = |code: &str| {
             let entry = ["__REALTIME_TIMESTAMP=5000000", code, "EXIT_STATUS=11", "INVOCATION_ID=ab"];
             let (invocation, crash) = parse_failure(&entry.map(str::to_owned)).unwrap();
-            (invocation, crash.at_ms, crash.exit_code, crash.signal)
+            (invocation, crash.ended_ms, crash.exit_code, crash.signal)
         };
         assert_eq!(parse("EXIT_CODE=exited"), ("ab".into(), Some(5000), Some(11), None));
         assert_eq!(parse("EXIT_CODE=dumped"), ("ab".into(), Some(5000), None, Some(11)));

@@ -1,7 +1,6 @@
 //! Reads the error lines of crashed plain units and failing personas between their pages, so that the alerter notices a
 //! change of cause.
 
-use crate::crash::CrashDetails;
 use crate::{ReportAudience, sources};
 use std::time::Duration;
 use zeta_bft_alerter::ErrorDigest;
@@ -13,6 +12,7 @@ use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_status::health::Health;
+use zeta_bft_status::response::details::RunDetails;
 use zeta_bft_status::response::details::TickDetails;
 
 const LIMIT: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub async fn read_error_line(settings: &Settings, subject: &SubjectView, since_m
 /// The digest of a plain unit's or a persona's error line, whose reading began at `read_at`.
 pub(crate) fn error_digest(
     subject: &SubjectView,
-    crash: Option<&CrashDetails>,
+    crash: Option<&RunDetails>,
     ticks: Option<&TickDetails>,
     read_at: Timestamp,
 ) -> Option<ErrorDigest> {

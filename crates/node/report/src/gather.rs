@@ -1,6 +1,5 @@
 //! Asks the sources that could say something about a subject's state, and changes none of their answers.
 
-use crate::crash::CrashDetails;
 use crate::{ListedSubject, ReportAudience, error_watch, findings, login, sources};
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use zeta_bft_published::own_text;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::Health;
 use zeta_bft_status::problems::wrappers;
-use zeta_bft_status::response::details::{K3sChange, RunDetails, SubjectDetails};
+use zeta_bft_status::response::details::{K3sChange, SubjectDetails};
 use zeta_bft_status::site::LocalSetup;
 
 pub(crate) struct GatheredDetails {
@@ -105,9 +104,9 @@ pub(crate) async fn query_sources(
         is_frozen,
         down_since
     );
-    let TimedAnswer { value: ticks, is_late: are_ticks_late } = ticks;
-    let TimedAnswer { value: observations, is_late: is_an_agent_late } = observations;
-    let TimedAnswer { value: crash, is_late: is_crash_late } = crash;
+    let (ticks, are_ticks_late) = ticks;
+    let (observations, is_an_agent_late) = observations;
+    let (crash, is_crash_late) = crash;
     let error_digest = error_watch::error_digest(subject, crash.as_ref(), ticks.as_ref(), read_at);
 
     let samples: Vec<_> = observations.iter().map(|observation| observation.finding.clone()).collect();
@@ -156,8 +155,8 @@ pub(crate) async fn query_sources(
         ticks,
         notes,
         last_exit,
-        failed_run: crash.map(run_details),
-        probed_run: probed_run.map(run_details),
+        failed_run: crash,
+        probed_run,
         probe_command: probed_settings.and_then(|settings| {
             let name = SubjectName::new(&subject.name).ok()?;
             probe_command(&settings.probes.get(&name)?.target)
@@ -197,32 +196,11 @@ fn probe_command(target: &ProbeTarget) -> Option<String> {
     Some(format!("curl -i {}", shell_quote_path(Path::new(&format!("http://{host}{path}")))))
 }
 
-/// A source's answer, and whether it has taken all of its time limit.
-struct TimedAnswer<T> {
-    value: T,
-    is_late: bool,
-}
-
-/// Runs `read` to its end, and notes whether that has taken all of `limit`.
-async fn run_timed<T>(limit: Duration, read: impl Future<Output = T>) -> TimedAnswer<T> {
+/// Runs `read` to its end, and also returns whether that has taken all of `limit`.
+async fn run_timed<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
     let deadline = clock::deadline(limit);
     let value = read.await;
-    TimedAnswer { value, is_late: clock::is_past(deadline) }
-}
-
-fn run_details(
-    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, disk, last_lines, .. }: CrashDetails,
-) -> RunDetails {
-    RunDetails {
-        exit_code,
-        signal,
-        ended_ms: at_ms,
-        error_line,
-        error_line_kind: quoted,
-        port_holder,
-        disk,
-        last_lines,
-    }
+    (value, clock::is_past(deadline))
 }
 
 /// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no

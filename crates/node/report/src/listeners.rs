@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::files;
+use zeta_bft_host::files::read_trimmed;
 use zeta_bft_net::socket_table::{self, State};
 
 /// Each protocol, with the state in which its sockets wait for clients.
 const PROTOCOLS: [(&str, State); 2] = [("tcp", State::Listen), ("udp", State::Close)];
-/// Large enough for the socket tables of a busy node.
-const MAX_FILE: u64 = 16 * 1024 * 1024;
 
 /// A socket that waits for clients, and the process that holds it.
 pub struct Listener {
@@ -56,8 +54,8 @@ pub fn read(proc: &Path) -> Result<Vec<Listener>, String> {
 fn read_listening_sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
     let mut listeners = BTreeMap::new();
     for (protocol, listening) in PROTOCOLS {
-        let version_4 = read_trimmed(&proc.join(format!("net/{protocol}")))?;
-        let version_6 = read_trimmed(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
+        let version_4 = read_trimmed(proc.join(format!("net/{protocol}")))?;
+        let version_6 = read_trimmed(proc.join(format!("net/{protocol}6"))).unwrap_or_default();
         let sockets = version_4.lines().chain(version_6.lines()).filter_map(socket_table::parse_line);
         for socket in sockets.filter(|socket| socket.state == listening) {
             let listener = Listener { protocol, address: socket.local_address, holder: None };
@@ -68,15 +66,10 @@ fn read_listening_sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, Str
 }
 
 fn read_process(directory: &Path, pid: u32) -> HolderProcess {
-    let name = read_trimmed(&directory.join("comm")).unwrap_or_default();
-    let cgroup = read_trimmed(&directory.join("cgroup")).unwrap_or_default();
+    let name = read_trimmed(directory.join("comm")).unwrap_or_default();
+    let cgroup = read_trimmed(directory.join("cgroup")).unwrap_or_default();
     let unit = cgroup.rsplit(['/', '\n']).find(|part| part.ends_with(".service"));
     HolderProcess { pid, name, unit: unit.map(str::to_owned) }
-}
-
-fn read_trimmed(path: &Path) -> Result<String, String> {
-    let bytes = files::read_regular(path, MAX_FILE).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
 fn list_directory(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {

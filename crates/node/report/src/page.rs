@@ -208,7 +208,7 @@ async fn last_crash_fields(
     // A process cannot announce that it is killed.
     let line = crash.cause_line().filter(|_| crash.signal != Some(rustix::process::Signal::KILL.as_raw()));
 
-    let label = LineLabel::for_quote(crash.quoted != QuotedLineKind::Error);
+    let label = LineLabel::for_quote(crash.error_line_kind != QuotedLineKind::Error);
     let quote = line.map(|line| PageField::new(label.as_str(), untrusted::safe_quote(line)));
     Some(quote.into_iter().chain(exit.map(|exit| PageField::new("Last crash", exit))).collect())
 }

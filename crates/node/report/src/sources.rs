@@ -3,7 +3,7 @@
 use crate::ReportAudience;
 use crate::client::{self, with_timeout};
 use crate::crash::workloads::WorkloadQuery;
-use crate::crash::{self, CrashDetails, RunQuery};
+use crate::crash::{self, RunQuery};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_backend::Backend as _;
@@ -122,7 +122,7 @@ pub(super) async fn read_crash(
     subject: &SubjectView,
     since_ms: Option<u64>,
     limit: Duration,
-) -> Option<CrashDetails> {
+) -> Option<details::RunDetails> {
     if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return None;
     }
@@ -147,7 +147,7 @@ pub(super) async fn read_running_errors(
     since_ms: Option<u64>,
     probe_line: Option<String>,
     limit: Duration,
-) -> Option<CrashDetails> {
+) -> Option<details::RunDetails> {
     let invocation = Some(subject.incarnation.clone());
     let run = RunQuery { subject: subject.name.clone(), invocation, since_ms, is_running: true, probe_line };
 

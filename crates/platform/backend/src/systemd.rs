@@ -9,17 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use stops::SavedStops;
 use tokio::sync::mpsc;
-use zbus::fdo::PropertiesProxy;
-use zbus::proxy::CacheProperties;
 use zeta_bft_core::protocol::evidence::{ExitZero, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{Digest, InvocationId, SubjectName};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
+use zeta_bft_host::systemd::proxy::{SERVICE, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
-use zeta_bft_host::systemd::{SystemdClient, UnitExpectations, UnitToWatch, bus, failed_call_error};
+use zeta_bft_host::systemd::{SystemdClient, UnitToWatch, bus, failed_call_error};
 
 /// The backend for units that systemd runs.
 #[derive(Clone, Debug)]
@@ -75,8 +73,7 @@ impl Backend for SystemdBackend {
             wanted.ending = saved.as_ref().and_then(|saved| saved.saved_ending(name));
 
             let is_configured = subject.rules.has_exit_zero_rule || subject.exit_zero == ExitZero::Fault;
-            let exit_zero = is_configured.then_some(subject.exit_zero);
-            wanted.expected = UnitExpectations { exit_zero };
+            wanted.exit_zero = is_configured.then_some(subject.exit_zero);
             wanted
         });
 
@@ -108,13 +105,7 @@ impl Backend for SystemdBackend {
         let Some(subject) = live.units.get(path.as_str()) else { return Ok(None) };
 
         let failed = |error: zbus::fdo::Error| failed_call_error(error.into());
-        let unit = PropertiesProxy::builder(&live.connection)
-            .destination(SYSTEMD)
-            .path(&path)
-            .cache_properties(CacheProperties::No)
-            .build()
-            .await
-            .map_err(failed_call_error)?;
+        let unit = bus::properties_proxy(&live.connection, path.to_string()).await.map_err(failed_call_error)?;
         let property = |interface: &'static str, name: &'static str| {
             let unit = &unit;
             async move { unit.get(interface.try_into()?, name).await }

@@ -6,7 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Atomically creates a file. Fails with `AlreadyExists` if the path is taken.
@@ -23,6 +23,19 @@ pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     std::fs::rename(write_temporary(path, bytes, mode)?, path)?;
     sync_parent(path)
+}
+
+/// Like [`replace`], but first creates any missing parent directories.
+pub fn replace_with_parents(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
+    replace(path, bytes, mode)
+}
+
+/// Creates a directory and its missing parents with `mode`, less the umask. An existing directory keeps its mode.
+pub fn create_directories(path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(mode).create(path)
 }
 
 /// Removes a file. A missing file is not an error.
@@ -57,6 +70,14 @@ pub fn read_regular(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("not a regular file"));
     }
     read_limited(file, max_bytes)
+}
+
+/// Reads a regular file as trimmed text, and replaces invalid UTF-8. The error names the file. The size limit is large
+/// enough for the socket tables of a busy node.
+pub fn read_trimmed(path: impl AsRef<Path>) -> Result<String, String> {
+    let path = path.as_ref();
+    let bytes = read_regular(path, 16 * 1024 * 1024).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
 /// The default size limit, for state files, unit files and other small files.

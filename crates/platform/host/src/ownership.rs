@@ -12,7 +12,6 @@ pub mod fixture;
 use crate::files;
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
-use std::fmt;
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
@@ -27,10 +26,13 @@ const MAX_SYMLINKS: usize = 40;
 const SYSTEM_DIRS: &[&str] = &["/bin", "/etc", "/lib", "/nix", "/opt", "/run/systemd", "/sbin", "/usr"];
 
 /// Why a file could not be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileReadError {
+    #[error("not found")]
     Absent,
+    #[error("permission denied; run this command as root")]
     Denied,
+    #[error("{0}")]
     Other(String),
 }
 
@@ -40,16 +42,6 @@ impl From<io::Error> for FileReadError {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Self::Absent,
             io::ErrorKind::PermissionDenied => Self::Denied,
             _ => Self::Other(error.to_string()),
-        }
-    }
-}
-
-impl fmt::Display for FileReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Absent => f.write_str("not found"),
-            Self::Denied => f.write_str("permission denied; run this command as root"),
-            Self::Other(why) => f.write_str(why),
         }
     }
 }

@@ -19,7 +19,7 @@ mod sample;
 mod watched;
 pub mod wrapper;
 
-pub use graph::{RunEnding, UnitExpectations};
+pub use graph::RunEnding;
 pub use observer::{JobKind, JobOrder, ObserverRequest, SystemdConnection};
 pub use sample::{ServiceSample, sample_unit};
 pub use watched::{UnitToWatch, WatchedUnitDetails};

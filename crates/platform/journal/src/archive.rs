@@ -7,9 +7,9 @@
 
 use super::reader::RecordReader;
 use data_encoding::HEXLOWER;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::statement::JournalHead;
 use zeta_bft_host::files;
@@ -58,7 +58,7 @@ impl Archive {
     /// Hard-links the journal into the archive directory and makes the link durable. The caller must already have
     /// synced the journal, and `head` must be its last record.
     pub fn link_journal(&self, head: JournalHead) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        files::create_directories(&self.dir, 0o700)?;
         files::sync_parent(&self.dir)?;
         self.remove_links_to_live_journal()?;
         let path = self.dir.join(segment_file_name(head));

@@ -1,10 +1,12 @@
 //! Repair actions, and the approval that each repair step needs.
 
+use crate::encoding::EncodedAction;
 use crate::evidence::{FaultClass, Remedy, closed_set};
 use std::time::Duration;
 
 /// The action of a repair step.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(from = "EncodedAction", into = "EncodedAction")]
 pub enum Action {
     /// Kill any hung processes, then start the unit again.
     Restart,
@@ -107,7 +109,7 @@ impl Action {
 }
 
 /// The approval that a repair step needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Consent {
     /// A quorum of agents.
     Quorum,
@@ -116,7 +118,7 @@ pub enum Consent {
 }
 
 /// One step in a subject's ladder, the ordered list of repairs to try.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RungPolicy {
     pub action: Action,
     pub consent: Consent,

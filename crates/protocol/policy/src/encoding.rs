@@ -18,7 +18,7 @@ const FIRST_RUNBOOK_STEP: usize = 1000;
 pub const ROLLBACK_OUTPUT: &str = "restored the last-known-good copy";
 
 /// The action of a repair step as it is stored and sent. A persona's step is a `Run` with a reserved first word.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum EncodedAction {
     /// Kill any hung processes, then start the unit again.
     Restart,

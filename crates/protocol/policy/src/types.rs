@@ -59,6 +59,11 @@ impl Sub<Duration> for Timestamp {
     }
 }
 
+/// A duration in whole milliseconds, or `u64::MAX` if it is longer.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// A name with invalid syntax.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} `{name}`: {rule}")]

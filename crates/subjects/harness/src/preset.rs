@@ -4,6 +4,7 @@ use super::adapter::{CliAdapter, ExtraDirectory, PROMPT_WITHOUT_SHELL, option_wo
 use super::pattern::FaultPattern;
 use super::{clis, wordings};
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::closed_set;
 
 /// The default for the longest wait between two ticks while an environment fault, such as a quota, blocks the persona.
 pub const BLOCKED_RETRY_MAX: Duration = Duration::from_secs(15 * 60);
@@ -27,28 +28,20 @@ pub enum Harness {
     Agy,
 }
 
-/// The actions that the model may take without approval.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Permissions {
-    /// No permission flag is passed. The CLI's own settings apply.
-    #[default]
-    Default,
-    /// Edit files in the working directory.
-    Edit,
-    /// Use every tool, including the shell.
-    Full,
-}
-
-impl Permissions {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::Edit => "edit",
-            Self::Full => "full",
-        }
+closed_set!(
+    /// The actions that the model may take without approval, in order from the fewest to the most.
+    #[derive(Default, serde::Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    Permissions {
+        /// No permission flag is passed. The CLI's own settings apply.
+        #[default]
+        Default = "default",
+        /// Edit files in the working directory.
+        Edit = "edit",
+        /// Use every tool, including the shell.
+        Full = "full",
     }
-}
+);
 
 /// The operator's choices for a preset. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,17 +4,18 @@
 
 use super::outcome::{FinishedRun, ProcessEnd};
 use super::reading::{self, TickClassification};
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, closed_set};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VersionProbeResult {
-    /// The probe exited 0 and printed something.
-    Starts,
-    /// The probe failed or printed nothing.
-    Fails,
-    /// The probe timed out or ran out of memory. Inconclusive: the machine may be overloaded.
-    Late,
-}
+closed_set!(
+    VersionProbeResult {
+        /// The probe exited 0 and printed something.
+        Starts = "starts",
+        /// The probe failed or printed nothing.
+        Fails = "fails",
+        /// The probe timed out or ran out of memory. Inconclusive: the machine may be overloaded.
+        Late = "late",
+    }
+);
 
 impl VersionProbeResult {
     /// Classifies a finished run of the probe command.
@@ -23,14 +24,6 @@ impl VersionProbeResult {
             ProcessEnd::Exited(0) if run.stdout.total() > 0 => Self::Starts,
             ProcessEnd::TimedOut | ProcessEnd::OutOfMemory { .. } => Self::Late,
             ProcessEnd::Exited(_) | ProcessEnd::Signalled(_) | ProcessEnd::NotStarted => Self::Fails,
-        }
-    }
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Starts => "starts",
-            Self::Fails => "fails",
-            Self::Late => "late",
         }
     }
 }

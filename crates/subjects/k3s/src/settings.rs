@@ -16,11 +16,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Whether the node runs the control plane.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
 pub enum NodeRole {
     /// `k3s.service`, which runs an API server.
+    #[value(help = None)]
     Server,
     /// `k3s-agent.service`, a worker. It reaches the servers through k3s's load balancer on loopback.
+    #[value(help = None)]
     Agent,
 }
 

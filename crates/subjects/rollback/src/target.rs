@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaFootprint;
@@ -107,7 +106,7 @@ impl RollbackTarget {
         let store = stores.join(persona.as_str());
         // A restore that holds the lock is using the old place.
         let _lock = tree::try_lock(&self.store)?;
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&stores).at(&stores)?;
+        zeta_bft_host::files::create_directories(&stores, 0o700).at(&stores)?;
         fs::rename(&self.store, &store).at(&store)?;
         // Another persona of this user may still have its store there.
         let _ = fs::remove_dir(old_stores);

@@ -414,7 +414,7 @@ pub(super) fn try_lock(dir: &Path) -> Result<FileLock, RollbackError> {
 }
 
 fn open_lock(dir: &Path) -> Result<File, RollbackError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
+    files::create_directories(dir, 0o700).at(dir)?;
     let path = dir.join("lock");
     files::open_no_follow_with(File::options().create(true).append(true), &path).at(&path)
 }

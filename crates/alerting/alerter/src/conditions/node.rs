@@ -3,11 +3,10 @@
 use super::super::facts::ListedProblem;
 use super::super::notice::Topic;
 use super::super::rules::RuleSelector;
-use super::super::time::saturating_millis;
 use super::{Condition, Readiness, StepContext};
 use std::time::Duration;
 use zeta_bft_causes::{Cause, EndEvidence};
-use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::types::{SubjectName, millis};
 use zeta_bft_core::protocol::warden::facts::{
     Blindness, FleetFacts, JournalFault, SubjectFacts, SubjectHealth, VoteStatus,
 };
@@ -60,7 +59,7 @@ fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let journal = warden.journal_fault.as_ref().map(|fault| match fault {
         JournalFault::Damaged(_) => node_condition(context, Cause::Journal),
         JournalFault::Stalled(pending_for) => {
-            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(saturating_millis(*pending_for)));
+            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(millis(*pending_for)));
             Condition { since: Some(since), is_start_known: true, ..node_condition(context, Cause::JournalWaits) }
         }
     });

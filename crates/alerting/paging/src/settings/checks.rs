@@ -31,26 +31,22 @@ pub fn from_table(
     let limit = duration_in_range(written_limit, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
 
     let argv = table.get(|page| &page.command).map(|argv| argv.to_absolute_argv()).transpose()?;
-    let command_resolved = match table.get(|page| &page.command_resolved) {
-        Some(key) if *key.value && argv.is_none() => return key.refuse("`command_resolved` needs a `command`"),
-        written => written.is_some_and(|key| *key.value),
+    let read_flag = |key: Option<Located<'_, bool>>, name: &str, needs: &str, is_met: bool| match key {
+        Some(key) if *key.value && !is_met => key.refuse(format!("`{name}` needs a `{needs}`")),
+        written => Ok(written.is_some_and(|key| *key.value)),
     };
-    let command_digest = match table.get(|page| &page.command_digest) {
-        Some(key) if *key.value && argv.is_none() => return key.refuse("`command_digest` needs a `command`"),
-        written => written.is_some_and(|key| *key.value),
-    };
+    let has_command = argv.is_some();
+    let command_resolved =
+        read_flag(table.get(|page| &page.command_resolved), "command_resolved", "command", has_command)?;
+    let command_digest = read_flag(table.get(|page| &page.command_digest), "command_digest", "command", has_command)?;
     let ca = match table.get(|page| &page.ca) {
         Some(key) if !key.value.starts_with('/') => return key.refuse("`ca` must be the absolute path of a PEM file"),
         written => written.map(|key| PathBuf::from(key.value)),
     };
 
     let addresses = parse_addresses(table)?;
-    let webhook_digest = match table.get(|page| &page.webhook_digest) {
-        Some(key) if *key.value && !addresses.contains_key(&Destination::Webhook) => {
-            return key.refuse("`webhook_digest` needs a `webhook`");
-        }
-        written => written.is_some_and(|key| *key.value),
-    };
+    let has_webhook = addresses.contains_key(&Destination::Webhook);
+    let webhook_digest = read_flag(table.get(|page| &page.webhook_digest), "webhook_digest", "webhook", has_webhook)?;
     let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
     let interval_key = || table.get(|page| &page.heartbeat_interval);
     let interval =

@@ -62,20 +62,39 @@ pub struct TickDetails {
     pub failure: Option<RunDetails>,
 }
 
-/// A tick, or a run of a unit.
-#[derive(Clone, Debug, Default)]
+/// How a tick or a run of a unit ended, and what it logged. The crash reader sends it to the pager as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RunDetails {
     pub exit_code: Option<i32>,
     pub signal: Option<i32>,
     /// When its process failed, in Unix milliseconds.
+    #[serde(rename = "at_ms")]
     pub ended_ms: Option<u64>,
     pub error_line: Option<String>,
+    #[serde(rename = "quoted")]
     pub error_line_kind: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub port_holder: Option<String>,
+    /// What the unit's probe got, masked with the unit's secrets.
+    pub probe_line: Option<String>,
     pub disk: Option<UnwritableDisk>,
-    /// The end of its log, if the reader may see that.
+    /// The end of its log. The crash reader never sends it, so only a user who can read the journal has it.
+    #[serde(skip)]
     pub last_lines: Vec<String>,
+}
+
+impl RunDetails {
+    /// The error line, if it identifies the fault, so that a different line would mean a different fault. The last line
+    /// of a killed process does not, because it can be anything.
+    pub fn cause_line(&self) -> Option<&str> {
+        let identifies_fault = match self.error_line_kind {
+            QuotedLineKind::Error => true,
+            QuotedLineKind::LastLine => self.exit_code.is_some(),
+            QuotedLineKind::UsualLine => false,
+        };
+        if identifies_fault { self.error_line.as_deref() } else { None }
+    }
 }
 
 /// A full or read-only disk on which a running service has a file open for writing.

@@ -65,7 +65,7 @@ impl SkipWatch {
 
         let changed = self.record.filter(|_| self.record != before)?;
         let file = self.file.clone();
-        Some(move || crate::first_success::write_record(&file, &serde_json::to_string(&changed)?))
+        Some(move || zeta_bft_host::files::replace_with_parents(&file, &serde_json::to_vec(&changed)?, 0o600))
     }
 
     pub(super) fn warning(&self, now_ms: u64) -> Option<Warning> {

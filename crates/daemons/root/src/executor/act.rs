@@ -25,7 +25,7 @@ pub(super) mod runbook;
 mod step_unit;
 
 use crate::executor::Executor;
-use crate::policy::{CompiledPolicy, PolicyStore, RootLadderStep, RootPolicy, RootSubjectKind, Subject};
+use crate::policy::{CompiledPolicy, PolicyStore, RootPolicy, RootSubjectKind, Subject};
 use rustix::process::Signal;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -83,7 +83,7 @@ fn find_allowed_step<'a>(
 ) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
     let unknown = || BackendError::Untouched(format!("the configuration has no rung {step_index} of {subject_name}"));
     let subject = policy.subject(subject_name).ok_or_else(unknown)?;
-    let RootLadderStep(rung) = subject.ladder.get(step_index).ok_or_else(unknown)?;
+    let rung = subject.ladder.get(step_index).ok_or_else(unknown)?;
 
     // Check only commands here. The paths of `move-aside` and `copy-aside` are checked against the k3s data directory
     // later, in the step's own systemd unit.

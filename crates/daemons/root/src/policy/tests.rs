@@ -8,6 +8,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, last_valid_config_path, root_policy_path};
 use zeta_bft_host::systemd::request::ActionRequest;
 use zeta_bft_host::systemd::{BackendError, SystemdClient};
+use zeta_bft_policy::action::{Action, Consent};
 use zeta_bft_policy::evidence::FaultClass;
 use zeta_bft_policy::steps::StepId;
 use zeta_bft_policy::types::{Digest, Incarnation};
@@ -24,7 +25,7 @@ fn compile(paths: &Paths) -> io::Result<CompiledPolicy> {
         uid: None,
         exit_zero: ExitZero::Fault,
         k3s_data: "/nonexistent".into(),
-        ladder: vec![RootLadderStep(RungPolicy { action, consent: Consent::Quorum })],
+        ladder: vec![RungPolicy { action, consent: Consent::Quorum }],
     };
     let policy = RootPolicy {
         digest: Digest::sha256(text.as_bytes()).to_string(),

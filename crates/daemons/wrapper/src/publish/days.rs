@@ -3,7 +3,6 @@
 use crate::job::TickJob;
 use crate::{WrapperConfig, counts_file};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use zeta_bft_harness::daily::usd_to_micros;
 use zeta_bft_harness::preset::Permissions;
@@ -41,7 +40,7 @@ pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick) -> io::Result<()> {
     published.write(&days)?;
 
     let path = stored_path(wrapper);
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(&path))?;
+    zeta_bft_host::files::create_directories(path.parent().unwrap_or(&path), 0o700)?;
     stored_file(wrapper).write(&days)
 }
 

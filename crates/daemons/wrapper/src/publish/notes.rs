@@ -6,6 +6,7 @@ use crate::job::TickJob;
 use crate::run::{FinishedTick, failed_call};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use zeta_bft_core::protocol::types::millis;
 use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::clock;
@@ -58,7 +59,6 @@ impl NotesFile {
             return false;
         }
 
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let now = clock::since_unix_epoch();
         self.no_output = if is_long {
             Some(SilentTick { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + time_left) })

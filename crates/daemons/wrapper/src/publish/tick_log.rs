@@ -8,7 +8,7 @@ use crate::{WrapperConfig, counts_file};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, millis};
 use zeta_bft_harness::{Transcript, last_push_result};
 use zeta_bft_host::clock;
 use zeta_bft_host::polled::PolledFile;
@@ -128,10 +128,6 @@ fn stored_activity(wrapper: &WrapperConfig) -> PolledFile<WrapperActivity> {
 
 fn unfinished_tick(why: Unfinished) -> LoggedTick {
     LoggedTick { ended_ms: clock::unix_ms(), reason: why.as_str().to_owned(), ..LoggedTick::default() }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Builds the tick's entry for the log. The count of failed tool calls is left out unless the CLI's output shows it.

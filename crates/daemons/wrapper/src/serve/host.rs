@@ -16,7 +16,6 @@ use crate::process::own_secrets;
 use crate::tick::{CompletedTick, TickPipeline};
 use crate::until_stopped;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -192,7 +191,7 @@ async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: Tick
 
 /// Removes the directories of earlier ticks, except those in `kept_instances`.
 fn clear_spool(spool: &Path, kept_instances: &[String]) -> io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(spool)?;
+    zeta_bft_host::files::create_directories(spool, 0o700)?;
     for entry in std::fs::read_dir(spool)?.flatten() {
         if kept_instances.iter().any(|instance| entry.file_name() == instance.as_str()) {
             continue;

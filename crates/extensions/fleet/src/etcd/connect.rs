@@ -5,11 +5,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
 use zeta_bft_host::files;
+use zeta_bft_net::grpc::client::single_use_channel;
 use zeta_bft_net::grpc::tls::crypto_provider;
 
 /// A failed etcd call. The outcome of a failed write is unknown: the write may still commit.
@@ -121,13 +122,5 @@ pub(super) async fn connect(endpoint: &EtcdEndpoint, credential: &EtcdCredential
 
 /// Starts HTTP/2 on `stream`. Keep-alive pings stay off, because etcd closes connections that ping while idle.
 async fn channel_over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Channel> {
-    let stream = Mutex::new(Some(stream));
-    let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
-        let stream = stream.lock().ok().and_then(|mut stream| stream.take());
-        std::future::ready(stream.map(hyper_util::rt::TokioIo::new).ok_or(io::Error::from(io::ErrorKind::BrokenPipe)))
-    });
-
-    // A placeholder address. The connector ignores it and uses the stream that is already open.
-    let endpoint = tonic::transport::Endpoint::from_static("http://localhost");
-    endpoint.connect_with_connector(connector).await.map_err(io::Error::other)
+    single_use_channel(stream, None).await.map_err(io::Error::other)
 }

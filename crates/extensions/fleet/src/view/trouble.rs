@@ -10,14 +10,13 @@ use std::time::Duration;
 use zeta_bft_causes::Cause;
 use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_NODE_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
+use zeta_bft_status::problems::{Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
 /// One problem of the fleet, with the operator's next step.
 #[derive(Debug)]
 pub struct FleetProblem {
-    pub text: String,
-    pub since_ms: Option<u64>,
-    pub next_step: &'static str,
+    pub problem: Problem,
     /// The kind under which the warden also reports this problem, if it does. Used to avoid showing the problem twice.
     pub warden_problem_kind: Option<Cause>,
 }
@@ -35,26 +34,20 @@ pub async fn read_problems(
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
-    let text = untrusted::safe_line(&format!("the fleet's etcd cannot be used: {why}"));
-    Ok(vec![FleetProblem {
-        text,
-        since_ms: None,
-        next_step: UNREACHABLE_ADVICE,
-        warden_problem_kind: Some(Cause::Fleet),
-    }])
+    let problem = fleet_notice(&format!("the fleet's etcd cannot be used: {why}"), UNREACHABLE_ADVICE);
+    Ok(vec![FleetProblem { problem, warden_problem_kind: Some(Cause::Fleet) }])
+}
+
+fn fleet_notice(text: &str, next_step: &str) -> Problem {
+    Problem::new(Cause::Fleet, Severity::Notice, untrusted::safe_line(text), next_step)
 }
 
 /// Lists the problems that `view` shows: those of etcd, the circuit breaker, the hold, held slots and unhealthy nodes.
 fn list_problems(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     let mut problems = Vec::new();
     let mut add = |text: String, since: Option<&String>, next_step, listed_as| {
-        let since_ms = since.and_then(|at| parse_unix_ms(at));
-        problems.push(FleetProblem {
-            text: untrusted::safe_line(&text),
-            since_ms,
-            next_step,
-            warden_problem_kind: listed_as,
-        });
+        let problem = fleet_notice(&text, next_step).with_start(since.and_then(|at| parse_unix_ms(at)));
+        problems.push(FleetProblem { problem, warden_problem_kind: listed_as });
     };
 
     for alarm in view.etcd.active_alarms() {

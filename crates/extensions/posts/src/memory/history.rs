@@ -4,9 +4,9 @@
 use super::{MemoryAuthor, MemoryFiles, apply_changes};
 use crate::store::unique_id;
 use serde::{Deserialize, Serialize};
-use std::fs::{DirBuilder, Permissions};
+use std::fs::Permissions;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use zeta_bft_host::files;
 use zeta_bft_host::stored::StoredFile;
@@ -125,7 +125,7 @@ impl MemoryHistory {
             let Some(version) = next(&latest) else { return Ok(()) };
             let version = MemoryVersion { number: numbers.last().map_or(1, |last| last.saturating_add(1)), ..version };
 
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            files::create_directories(&self.dir, 0o700)?;
             // Mark the versions that are kept longer: the last one before a change of vendor, and one with a new
             // conflict copy.
             if latest.number > 0 && latest.written_by != version.written_by {

@@ -7,8 +7,9 @@
 
 use super::{Scheduler, persona_state};
 use crate::facts::PauseReason;
-use crate::plan::{PersonaPlan, Placement, millis};
+use crate::plan::{PersonaPlan, Placement};
 use crate::state::{FailoverCause, PersonaState, PostsState};
+use zeta_bft_core::protocol::types::millis;
 
 /// Where a persona's next tick runs, and what that means for its failover.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,10 @@
 
 use super::Scheduler;
 use super::placing::ranked_placements;
-use crate::plan::{FailoverTiming, PersonaPlan, Placement, millis};
+use crate::plan::{FailoverTiming, PersonaPlan, Placement};
 use crate::state::{Cooldown, FailoverCause, IncidentDiagnosis, PersonaState, PostsState, TickClaim};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::types::millis;
 use zeta_bft_harness::TickClassification;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;

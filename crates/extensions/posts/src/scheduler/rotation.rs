@@ -2,9 +2,9 @@
 
 use super::Scheduler;
 use super::placing::ranked_placements;
-use crate::plan::{PersonaPlan, Placement, RotationDimension, RotationPolicy, RotationSettings, Tier, millis};
+use crate::plan::{PersonaPlan, Placement, RotationDimension, RotationPolicy, RotationSettings, Tier};
 use crate::state::{PersonaState, PostsState};
-use zeta_bft_core::protocol::types::Digest;
+use zeta_bft_core::protocol::types::{Digest, millis};
 
 /// The settings that rotation can change for a persona's ticks, in the order in which their new values are chosen.
 const PLACEMENT_DIMENSIONS: [RotationDimension; 3] =

@@ -3,9 +3,10 @@
 use super::Scheduler;
 use super::results::RETRY_AFTER_MISS_MS;
 use crate::facts::{PauseReason, SchedulerFacts, WardenHealthReport};
-use crate::plan::{RotationDimension, millis};
+use crate::plan::RotationDimension;
 use crate::state::{DailyUsage, FailoverCause, Incident, PostsState};
 use std::collections::BTreeMap;
+use zeta_bft_core::protocol::types::millis;
 use zeta_bft_harness::daily::DAY_MS;
 
 /// How long the warden may still report a wrapper as broken after that wrapper's tick has succeeded.

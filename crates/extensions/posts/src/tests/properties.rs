@@ -4,7 +4,7 @@
 use super::world::{MEMBERS, SECOND, Tick, World, catalogue, lines, plan};
 use crate::catalogue::{PlacementCatalogue, PlacementPreferences};
 use crate::facts::{ALL_SUBJECTS, PauseReason};
-use crate::plan::{DailyLimits, RotationDimension, RotationPolicy, RotationSettings, Tier, millis};
+use crate::plan::{DailyLimits, RotationDimension, RotationPolicy, RotationSettings, Tier};
 use crate::scheduler::{Scheduler, TickOutcome};
 use crate::state::TickClaim;
 use rand_chacha::ChaCha8Rng;
@@ -12,6 +12,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::types::millis;
 use zeta_bft_harness::{TickClassification, reading};
 
 const SEEDS: u64 = 60;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::Path;
-use zeta_bft_host::disks::{self as host, DiskSpace, FileSystemId};
+use zeta_bft_host::disks::{self as host, DiskSpace};
 
 /// The most mounts that are measured. Each takes a thread of its own.
 const MAX_MOUNTS: usize = 32;
@@ -35,20 +35,14 @@ const READ_ONLY_RANK: u64 = 95;
 /// A mounted file system, with all the mount points at which it has the same restrictions.
 #[derive(Debug)]
 pub(crate) struct Mount {
-    pub(crate) path: String,
+    /// The mount with the shortest path.
+    pub(crate) first: host::Mount,
     other_paths: Vec<String>,
-    pub(crate) device: FileSystemId,
-    pub(crate) source: String,
-    pub(crate) fs_type: String,
-    pub(crate) is_read_only: bool,
-    /// Whether the file system takes writes, if only through another mount.
-    pub(crate) is_writable: bool,
-    is_noexec: bool,
 }
 
 impl Mount {
     pub(crate) fn paths(&self) -> impl Iterator<Item = &String> {
-        [&self.path].into_iter().chain(&self.other_paths)
+        [&self.first.path].into_iter().chain(&self.other_paths)
     }
 }
 
@@ -62,16 +56,16 @@ pub(crate) async fn read() -> SourceLines {
     let notable = mounts
         .iter()
         .zip(measured)
-        .filter(|(mount, (rank, _))| *rank >= READ_ONLY_RANK || !mount.path.starts_with(OWN_MOUNTS_PREFIX));
+        .filter(|(mount, (rank, _))| *rank >= READ_ONLY_RANK || !mount.first.path.starts_with(OWN_MOUNTS_PREFIX));
     let mut measured: Vec<_> = notable.map(|(_, measured)| measured).collect();
     measured.sort_by_key(|(rank, _)| Reverse(*rank));
-    let rest = mounts.iter().skip(MAX_MOUNTS).map(|mount| format!("{} was not measured", mount.path));
+    let rest = mounts.iter().skip(MAX_MOUNTS).map(|mount| format!("{} was not measured", mount.first.path));
     Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())
 }
 
 /// The mounts that can hold the node's data. Those of one file system with the same restrictions are merged.
 pub(crate) fn merge_mounts(table: &[host::Mount]) -> Vec<Mount> {
-    let mut mounts: Vec<_> = table.iter().rev().cloned().map(Mount::from).filter(can_hold_node_data).collect();
+    let mut mounts: Vec<_> = table.iter().rev().filter(|mount| can_hold_node_data(mount)).cloned().collect();
     mounts.sort_by_key(|mount| mount.path.len());
 
     // Of several mounts at one path, keep the last in the table, which covers the others.
@@ -80,25 +74,17 @@ pub(crate) fn merge_mounts(table: &[host::Mount]) -> Vec<Mount> {
 
     let mut merged: Vec<Mount> = Vec::new();
     for mount in mounts {
-        let key = (&mount.device, mount.is_read_only, mount.is_noexec);
-        match merged.iter_mut().find(|known| (&known.device, known.is_read_only, known.is_noexec) == key) {
-            Some(first) => first.other_paths.push(mount.path),
-            None => merged.push(mount),
+        let key = |mount: &host::Mount| (mount.file_system, mount.is_read_only, mount.is_noexec);
+        match merged.iter_mut().find(|known| key(&known.first) == key(&mount)) {
+            Some(known) => known.other_paths.push(mount.path),
+            None => merged.push(Mount { first: mount, other_paths: Vec::new() }),
         }
     }
     merged
 }
 
-impl From<host::Mount> for Mount {
-    fn from(mount: host::Mount) -> Self {
-        let host::Mount { path, file_system: device, source, fs_type, is_read_only, is_writable, is_noexec, .. } =
-            mount;
-        Self { path, other_paths: Vec::new(), device, source, fs_type, is_read_only, is_writable, is_noexec }
-    }
-}
-
 /// Whether a mount can hold the node's data. Mounts of containers and of the kernel's own file systems cannot.
-fn can_hold_node_data(mount: &Mount) -> bool {
+fn can_hold_node_data(mount: &host::Mount) -> bool {
     let directory = format!("{}/", mount.path);
     let belongs_to_container = match mount.fs_type.as_str() {
         "tmpfs" => directory.contains("/kubelet/pods/"),
@@ -111,17 +97,17 @@ fn can_hold_node_data(mount: &Mount) -> bool {
 
 /// Measures a mount. Returns its rank, which is higher the more it needs attention, and its line for the document.
 async fn measure(mount: &Mount) -> (u64, String) {
-    let path = mount.path.clone();
-    let usage = limit::read_on_thread(&mount.path, move || {
+    let path = mount.first.path.clone();
+    let usage = limit::read_on_thread(&mount.first.path, move || {
         let usage = DiskSpace::measure(Path::new(&format!("/proc/1/root{path}")))
             .or_else(|_| DiskSpace::measure(Path::new(&path)));
         usage.map_err(|error| error.to_string())
     });
 
-    let read_only = if mount.is_read_only { ", read-only" } else { "" };
-    let noexec = if mount.is_noexec { ", noexec" } else { "" };
+    let read_only = if mount.first.is_read_only { ", read-only" } else { "" };
+    let noexec = if mount.first.is_noexec { ", noexec" } else { "" };
     let paths: Vec<_> = mount.paths().take(MAX_PATHS).cloned().collect();
-    let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.fs_type);
+    let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.first.fs_type);
     let usage = match usage.await {
         Ok(usage) => usage,
         Err(why) => return (UNREADABLE_RANK, format!("{name} cannot be measured: {why}")),
@@ -130,6 +116,6 @@ async fn measure(mount: &Mount) -> (u64, String) {
     let space = usage.bytes.percent_used();
     let inodes = usage.inodes.percent_used();
     let free = format_size(usage.bytes.free);
-    let rank = space.max(inodes).max(if mount.is_read_only { READ_ONLY_RANK } else { 0 });
+    let rank = space.max(inodes).max(if mount.first.is_read_only { READ_ONLY_RANK } else { 0 });
     (rank, format!("{name}: {space}% of space used, {free} free, {inodes}% of inodes used"))
 }

@@ -5,18 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
+pub(crate) use zeta_bft_host::files::read_trimmed;
 use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_settings::duration::human_duration;
-
-/// Large enough for the socket and mount tables of a busy node.
-const MAX_FILE: u64 = 16 * 1024 * 1024;
-
-pub(crate) fn read_trimmed(path: impl AsRef<Path>) -> Result<String, String> {
-    let path = path.as_ref();
-    let bytes = zeta_bft_host::files::read_regular(path, MAX_FILE);
-    let bytes = bytes.map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
-}
 
 /// The entries of a directory, sorted. Empty if it cannot be read.
 pub(super) fn list(directory: impl AsRef<Path>) -> Vec<PathBuf> {

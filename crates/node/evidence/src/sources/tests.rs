@@ -102,7 +102,7 @@ fn a_mount_is_read_only_by_its_own_or_its_file_systems_options() {
                  5 1 0:5 / /proc rw - proc proc rw\n6 1 0:6 / /net rw - autofs x rw";
 
     let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(table));
-    let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
+    let found: Vec<_> = mounts.iter().map(|mount| (mount.first.path.as_str(), mount.first.is_read_only)).collect();
     assert_eq!(found, [("/", false), ("/a b", true), ("/broken", true)]);
 }
 
@@ -112,7 +112,7 @@ fn a_damaged_line_or_an_unusual_mount_hides_no_other_mount() {
                  3 1 0:3 / /no-source rw - tmpfs  rw\n4 1 8:4 / /caf\u{fffd} rw - ext4 /dev/b rw,emergency_ro";
 
     let mounts = disks::merge_mounts(&zeta_bft_host::disks::Mount::parse_table(table));
-    let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
+    let found: Vec<_> = mounts.iter().map(|mount| (mount.first.path.as_str(), mount.first.is_read_only)).collect();
     assert_eq!(found, [("/a", false), ("/caf\u{fffd}", true), ("/no-source", false)]);
 }
 

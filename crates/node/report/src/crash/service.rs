@@ -3,8 +3,8 @@
 //! The pager talks to the internet and runs the operator's command, so it may not read the journal. systemd starts
 //! the reader as root for each connection to `zeta-bft-crash.socket`, which only the pager's user may open.
 
+use super::RunQuery;
 use super::workloads::{self, WorkloadQuery};
-use super::{CrashDetails, RunQuery};
 use crate::environment_file::describe_dropped_line;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::socket::{LineError, connect_and_send, read_line, write_line};
+use zeta_bft_status::response::details::RunDetails;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -50,9 +51,9 @@ pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(
 }
 
 /// Asks the crash reader how `run` ended. `None` if the reader does not answer, or finds no such run.
-pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<CrashDetails> {
+pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<RunDetails> {
     let mut stream = connect_and_send(&socket_path(paths), run).await.ok()?;
-    read_line::<Option<CrashDetails>, _>(&mut stream).await.ok()??
+    read_line::<Option<RunDetails>, _>(&mut stream).await.ok()??
 }
 
 /// The line of the persona's environment file that systemd drops, if there is one and the reader answers.

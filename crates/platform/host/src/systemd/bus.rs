@@ -1,7 +1,7 @@
 //! The connection to the system bus: match rules and property reads.
 
 use super::facts::{KeyProperties, UnitProperties};
-use super::filter::{BUS_DAEMON, FilteredSocket};
+use super::filter::{BUS_DAEMON, filtered_socket};
 use super::links::UnitLinks;
 use super::proxy::{SERVICE, SYSTEMD, SystemdManagerProxy, TIMER, UNIT};
 use std::sync::{Arc, OnceLock};
@@ -27,11 +27,11 @@ pub(super) const MAX_FOLLOWED: usize = 200;
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 
 /// Opens a private connection to the system bus, with a timeout on every call. Incoming messages pass through
-/// [`FilteredSocket`]. The caller sets `systemd_bus_name` once it knows systemd's unique bus name.
+/// [`filtered_socket`]. The caller sets `systemd_bus_name` once it knows systemd's unique bus name.
 pub(super) async fn connect(systemd_bus_name: Arc<OnceLock<String>>) -> Result<Connection, BusError> {
     let building = async {
         let stream = UnixStream::connect(SOCKET).await.map_err(zbus::Error::from)?;
-        zbus::connection::Builder::socket(FilteredSocket::new(stream, systemd_bus_name))
+        zbus::connection::Builder::socket(filtered_socket(stream, systemd_bus_name))
             .method_timeout(CALL_TIMEOUT)
             .build()
             .await
@@ -156,7 +156,7 @@ pub(super) async fn read_invocation_id(connection: &Connection, path: String) ->
     Ok(Vec::<u8>::try_from(id).ok().and_then(|id| InvocationId::from_slice(&id)).unwrap_or_default())
 }
 
-pub(super) async fn properties_proxy(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {
+pub async fn properties_proxy(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {
     let unit = PropertiesProxy::builder(connection).destination(SYSTEMD).path(path);
     unit.cache_properties(CacheProperties::No).build().await
 }

@@ -214,7 +214,7 @@ impl UnitProperties {
             "ExecStart" => self.definition.set_property(name, value),
             "Type" => {
                 self.definition.set_property(name, value);
-                store_string(&mut self.service_type, value);
+                store(&mut self.service_type, value);
             }
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
             "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
@@ -225,14 +225,14 @@ impl UnitProperties {
             "RuntimeMaxUSec" => self.runtime_limit = finite_limit(value),
             "RestartPreventExitStatus" => self.restart_prevent_exits.set_from_property(value),
             "SuccessExitStatus" => self.success_exits.set_from_property(value),
-            "LoadState" => store_string(&mut self.load_state, value),
-            "ActiveState" => store_string(&mut self.active_state, value),
-            "SubState" => store_string(&mut self.sub_state, value),
-            "UnitFileState" => store_string(&mut self.unit_file_state, value),
-            "FreezerState" => store_string(&mut self.freezer_state, value),
-            "Result" => store_string(&mut self.result, value),
-            "Restart" => store_string(&mut self.restart_policy, value),
-            "RestartMode" => store_string(&mut self.restart_mode, value),
+            "LoadState" => store(&mut self.load_state, value),
+            "ActiveState" => store(&mut self.active_state, value),
+            "SubState" => store(&mut self.sub_state, value),
+            "UnitFileState" => store(&mut self.unit_file_state, value),
+            "FreezerState" => store(&mut self.freezer_state, value),
+            "Result" => store(&mut self.result, value),
+            "Restart" => store(&mut self.restart_policy, value),
+            "RestartMode" => store(&mut self.restart_mode, value),
             "InvocationID" => {
                 if let Variant::Array(bytes) = value {
                     self.invocation = bytes
@@ -253,23 +253,23 @@ impl UnitProperties {
                     self.condition_result = *met;
                 }
             }
-            "ConditionTimestampMonotonic" => store_u64(&mut self.condition_at, value),
+            "ConditionTimestampMonotonic" => store(&mut self.condition_at, value),
             "AssertResult" => self.assert_result = matches!(value, Variant::Bool(true)),
-            "AssertTimestampMonotonic" => store_u64(&mut self.assert_at, value),
-            "StateChangeTimestampMonotonic" => store_u64(&mut self.state_changed_at, value),
-            "InactiveEnterTimestampMonotonic" => store_u64(&mut self.inactive_enter_at, value),
-            "InactiveExitTimestampMonotonic" => store_u64(&mut self.inactive_exit_at, value),
-            "ActiveEnterTimestampMonotonic" => store_u64(&mut self.active_enter_at, value),
-            "ActiveExitTimestampMonotonic" => store_u64(&mut self.active_exit_at, value),
-            "ExecMainStartTimestampMonotonic" => store_u64(&mut self.main_start_at, value),
-            "ExecMainExitTimestampMonotonic" => store_u64(&mut self.main_exit_at, value),
+            "AssertTimestampMonotonic" => store(&mut self.assert_at, value),
+            "StateChangeTimestampMonotonic" => store(&mut self.state_changed_at, value),
+            "InactiveEnterTimestampMonotonic" => store(&mut self.inactive_enter_at, value),
+            "InactiveExitTimestampMonotonic" => store(&mut self.inactive_exit_at, value),
+            "ActiveEnterTimestampMonotonic" => store(&mut self.active_enter_at, value),
+            "ActiveExitTimestampMonotonic" => store(&mut self.active_exit_at, value),
+            "ExecMainStartTimestampMonotonic" => store(&mut self.main_start_at, value),
+            "ExecMainExitTimestampMonotonic" => store(&mut self.main_exit_at, value),
             "RestartUSec" => self.restart_delay_us = as_u64(value).or(self.restart_delay_us),
             "RestartUSecNext" => self.next_restart_delay_us = as_u64(value).or(self.next_restart_delay_us),
-            "MainPID" => store_u32(&mut self.main_pid, value),
-            "RestartSteps" => store_u32(&mut self.restart_steps, value),
-            "NRestarts" => store_u32(&mut self.restarts, value),
-            "ExecMainCode" => store_i32(&mut self.main_code, value),
-            "ExecMainStatus" => store_i32(&mut self.main_status, value),
+            "MainPID" => store(&mut self.main_pid, value),
+            "RestartSteps" => store(&mut self.restart_steps, value),
+            "NRestarts" => store(&mut self.restarts, value),
+            "ExecMainCode" => store(&mut self.main_code, value),
+            "ExecMainStatus" => store(&mut self.main_status, value),
             _ => self.links.set_property(name, value),
         }
     }
@@ -476,9 +476,10 @@ impl UnitProperties {
     }
 }
 
-fn store_string(target: &mut String, value: &Variant<'_>) {
-    if let Variant::Str(text) = value {
-        text.as_str().clone_into(target);
+/// Stores `value` in `target`, unless it has another type.
+fn store<'a, T: TryFrom<&'a Variant<'a>>>(target: &mut T, value: &'a Variant<'a>) {
+    if let Ok(value) = T::try_from(value) {
+        *target = value;
     }
 }
 
@@ -489,24 +490,6 @@ fn as_u64(value: &Variant<'_>) -> Option<u64> {
 /// Decodes a time limit or a timestamp. Returns `None` for `infinity`.
 fn finite_limit(value: &Variant<'_>) -> Option<u64> {
     as_u64(value).filter(|limit| *limit != u64::MAX)
-}
-
-fn store_u64(target: &mut u64, value: &Variant<'_>) {
-    if let Variant::U64(number) = value {
-        *target = *number;
-    }
-}
-
-fn store_u32(target: &mut u32, value: &Variant<'_>) {
-    if let Variant::U32(number) = value {
-        *target = *number;
-    }
-}
-
-fn store_i32(target: &mut i32, value: &Variant<'_>) {
-    if let Variant::I32(number) = value {
-        *target = *number;
-    }
 }
 
 fn i32_list(value: Option<&Variant<'_>>) -> Vec<i32> {

@@ -13,46 +13,25 @@ use std::sync::{Arc, OnceLock};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use zbus::Message;
-use zbus::connection::socket::{ReadHalf, Socket, Split, WriteHalf};
+use zbus::connection::socket::{BoxedSplit, ReadHalf, Split, WriteHalf};
 use zbus::export::async_trait::async_trait;
 use zbus::message::Type;
 
 /// The sender name of the bus daemon.
 pub(super) const BUS_DAEMON: &str = "org.freedesktop.DBus";
 
-/// A socket to the bus whose incoming messages are filtered.
-#[derive(Debug)]
-pub(super) struct FilteredSocket {
-    stream: UnixStream,
-    systemd: Arc<OnceLock<String>>,
-}
-
-impl FilteredSocket {
-    /// Creates the filter. The caller stores systemd's unique bus name in the `systemd` cell once it is known. Until
-    /// then, systemd's signals cannot be recognised and are dropped.
-    pub(super) fn new(stream: UnixStream, systemd: Arc<OnceLock<String>>) -> Self {
-        Self { stream, systemd }
-    }
-}
-
-impl Socket for FilteredSocket {
-    type ReadHalf = FilteringReader;
-    type WriteHalf = BytesWriter;
-
-    fn split(self) -> Split<FilteringReader, BytesWriter> {
-        let (read, write) = self.stream.into_split();
-        let reader = FilteringReader {
-            bytes: BytesReader(read),
-            systemd_bus_name: self.systemd,
-            forgery_log_throttle: LogThrottle::default(),
-        };
-        Split::new(reader, BytesWriter(write))
-    }
+/// Makes a socket to the bus whose incoming messages are filtered. The caller stores systemd's unique bus name in
+/// `systemd_bus_name` once it is known. Until then, systemd's signals cannot be recognised and are dropped.
+pub(super) fn filtered_socket(stream: UnixStream, systemd_bus_name: Arc<OnceLock<String>>) -> BoxedSplit {
+    let (read, write) = stream.into_split();
+    let forgery_log_throttle = LogThrottle::default();
+    let reader = FilteringReader { bytes: BytesReader(read), systemd_bus_name, forgery_log_throttle };
+    Split::new(Box::new(reader), Box::new(BytesWriter(write)))
 }
 
 /// The read half of the socket, which drops unwanted messages.
 #[derive(Debug)]
-pub(super) struct FilteringReader {
+struct FilteringReader {
     bytes: BytesReader,
     systemd_bus_name: Arc<OnceLock<String>>,
     /// Rate limit for warnings about D-Bus signals that imitate systemd's.
@@ -127,7 +106,7 @@ impl ReadHalf for BytesReader {
 
 /// The write half of the socket. It sends only bytes, never file descriptors.
 #[derive(Debug)]
-pub(super) struct BytesWriter(OwnedWriteHalf);
+struct BytesWriter(OwnedWriteHalf);
 
 #[async_trait]
 impl WriteHalf for BytesWriter {
@@ -159,7 +138,11 @@ mod tests {
         if let Some(name) = systemd {
             known.set(name.to_owned()).unwrap();
         }
-        FilteredSocket::new(stream, known).split().take().0
+        FilteringReader {
+            bytes: BytesReader(stream.into_split().0),
+            systemd_bus_name: known,
+            forgery_log_throttle: LogThrottle::default(),
+        }
     }
 
     fn signal(sender: &str) -> Message {
@@ -188,7 +171,7 @@ mod tests {
     async fn a_dbus_reply_is_still_read_after_a_flood_of_forged_dbus_signals() {
         let (near, far) = UnixStream::pair().unwrap();
         let known = Arc::new(OnceLock::from(":1.0".to_owned()));
-        let mut reader = FilteredSocket::new(near, known).split().take().0;
+        let mut reader = filtered_socket(near, known).take().0;
         let call = Message::method_call("/a", "Do").sender(":1.9").build(&()).unwrap();
         let answer = Message::method_return(&call.header()).sender(":1.0").build(&"done").unwrap();
         let mut sent = signal(":1.7").data().to_vec().repeat(10_000);
@@ -207,7 +190,7 @@ mod tests {
     #[tokio::test]
     async fn file_descriptor_passing_is_off() {
         let (stream, _) = UnixStream::pair().unwrap();
-        let (reader, writer) = FilteredSocket::new(stream, Arc::default()).split().take();
+        let (reader, writer) = filtered_socket(stream, Arc::default()).take();
         assert!(!reader.can_pass_unix_fd() && !writer.can_pass_unix_fd());
     }
 }

@@ -22,7 +22,6 @@ mod other_jobs;
 mod tests;
 
 pub(super) use judge::JudgedUnit;
-pub use judge::UnitExpectations;
 
 use super::facts::{UnitPhase, UnitProperties};
 use other_jobs::OtherJobs;

@@ -6,11 +6,11 @@
 //!   is remembered for that run.
 
 use super::facts::{ClockReadings, UnitMemory, UnitProperties};
-use super::graph::{EndingEvent, JobEnd, JudgedUnit, RunEnding, UnitExpectations, UnitGraph};
+use super::graph::{EndingEvent, JobEnd, JudgedUnit, RunEnding, UnitGraph};
 use super::wrapper::WrapperCheck;
 use std::time::Duration;
 use zeta_bft_policy::action::RungPolicy;
-use zeta_bft_policy::evidence::{Activity, UnitContext, UnitState};
+use zeta_bft_policy::evidence::{Activity, ExitZero, UnitContext, UnitState};
 use zeta_bft_policy::steps;
 use zeta_bft_policy::types::{BootId, InvocationId, SubjectName, Timestamp};
 
@@ -30,7 +30,7 @@ pub(super) struct WatchedUnit {
     expires_at: Option<Timestamp>,
     reported: Option<Option<UnitState>>,
     pub(super) details: WatchedUnitDetails,
-    expected: UnitExpectations,
+    exit_zero: Option<ExitZero>,
     wrapper: Option<WrapperCheck>,
 }
 
@@ -49,7 +49,7 @@ impl WatchedUnit {
             expires_at: None,
             reported: None,
             details: WatchedUnitDetails::default(),
-            expected: wanted.expected,
+            exit_zero: wanted.exit_zero,
             wrapper: wanted.is_persona.then(|| WrapperCheck::new(wanted.subject.as_str())),
         }
     }
@@ -79,7 +79,7 @@ impl WatchedUnit {
 
         let own_state = if reloading { None } else { self.properties.unit_state(self.memory, boot, clocks) };
         let is_stop_saved = self.memory.stopped_invocation == Some(self.properties.invocation());
-        let judged = own_state.map(|state| graph.judge_unit(&self.unit, state, is_stop_saved, self.expected, clocks));
+        let judged = own_state.map(|state| graph.judge_unit(&self.unit, state, is_stop_saved, self.exit_zero, clocks));
         self.expires_at = judged.as_ref().and_then(|judged| judged.expires_at);
 
         let mut has_new_details = false;
@@ -174,7 +174,8 @@ pub struct UnitToWatch {
     pub stopped_invocation: Option<InvocationId>,
     /// How the unit's last run ended, if that was seen before the watch began.
     pub ending: Option<RunEnding>,
-    pub expected: UnitExpectations,
+    /// The value of `exit0`, if the operator wrote it.
+    pub exit_zero: Option<ExitZero>,
 }
 
 impl UnitToWatch {
@@ -187,7 +188,6 @@ impl UnitToWatch {
     ) -> Self {
         let steps = ladder.enumerate().filter(|(_, step)| steps::runs_in_own_unit(&step.action));
         let rungs = steps.map(|(number, step)| steps::step_unit_name(subject, number, &step.action)).collect();
-        let expected = UnitExpectations::default();
         Self {
             subject: subject.clone(),
             unit: unit.to_owned(),
@@ -195,7 +195,7 @@ impl UnitToWatch {
             is_persona,
             stopped_invocation: None,
             ending: None,
-            expected,
+            exit_zero: None,
         }
     }
 }

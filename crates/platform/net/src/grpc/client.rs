@@ -76,14 +76,15 @@ async fn dial(path: &Path, keep_alive: Duration) -> Result<UnixConnection, UnixC
     };
     let stream = UnixStream::connect(path).await.map_err(connect_error)?;
     let peer = PeerProcess::from_stream(&stream).map_err(connect_error)?;
-    let channel = single_use_channel(LowWakeupStream::new(stream).map_err(connect_error)?, keep_alive)
+    let channel = single_use_channel(LowWakeupStream::new(stream).map_err(connect_error)?, Some(keep_alive))
         .await
         .map_err(|source| UnixConnectError::Handshake { path: path.to_owned(), source })?;
     Ok(UnixConnection { channel, peer })
 }
 
 /// An HTTP/2 channel over `stream` that fails instead of reconnecting.
-pub(super) async fn single_use_channel<S>(stream: S, keep_alive: Duration) -> Result<Channel, tonic::transport::Error>
+/// `keep_alive` is both the interval and the timeout of its pings. With `None` it sends no pings.
+pub async fn single_use_channel<S>(stream: S, keep_alive: Option<Duration>) -> Result<Channel, tonic::transport::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -97,12 +98,11 @@ where
         )
     });
     // The address is never resolved: the connector above ignores it.
-    Endpoint::from_static("http://localhost")
-        .http2_keep_alive_interval(keep_alive)
-        .keep_alive_timeout(keep_alive)
-        .keep_alive_while_idle(true)
-        .connect_with_connector(connect_once)
-        .await
+    let mut endpoint = Endpoint::from_static("http://localhost");
+    if let Some(period) = keep_alive {
+        endpoint = endpoint.http2_keep_alive_interval(period).keep_alive_timeout(period).keep_alive_while_idle(true);
+    }
+    endpoint.connect_with_connector(connect_once).await
 }
 
 /// Reconnect delays: 50 ms, doubling up to 2 s. Each is randomly shortened by up to half, so that the clients of a

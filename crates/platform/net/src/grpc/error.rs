@@ -19,7 +19,4 @@ pub enum ServeError {
     NotASocket { path: PathBuf },
     #[error("cannot {what} {path}")]
     Io { what: &'static str, path: PathBuf, source: std::io::Error },
-    /// The protobuf descriptors built into the binary are invalid.
-    #[error("cannot load the gRPC reflection descriptors")]
-    Reflection(#[from] tonic_reflection::server::Error),
 }

@@ -16,7 +16,7 @@ use super::running::{ClosableStream, RunningServer, ServerPhase, wait_for_phase}
 use super::{MAX_SOCKET_PATH, PeerProcess};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +144,7 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
 
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     if let Some(parent) = path.parent() {
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(parent).map_err(io("create the directory of"))?;
+        zeta_bft_host::files::create_directories(parent, 0o755).map_err(io("create the directory of"))?;
     }
     remove_stale_socket(path)?;
 

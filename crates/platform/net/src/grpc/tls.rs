@@ -34,6 +34,7 @@ pub use server::{TcpServer, calling_key_holder, serve};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::types::PersonaId;
 
 /// The ALPN name of HTTP/2.
@@ -110,63 +111,34 @@ impl ExpectedServer {
     }
 }
 
-/// The result of an incoming handshake. Also used as a label of `zeta_bft_tls_handshakes_total`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandshakeOutcome {
-    Welcome,
-    /// The client sent no certificate.
-    NoCertificate,
-    /// The certificate has expired or is not yet valid.
-    OutOfTime,
-    /// The certificate is from another CA or for another use, or the client lacks its private key.
-    NotVouched,
-    /// The node's CA signed the certificate, but its key belongs to no roster member or configured inspector.
-    NotPinned,
-    /// The client offered only an older TLS version.
-    OldVersion,
-    /// The client did not speak TLS.
-    NotTls,
-    /// The handshake timed out, or was dropped at the concurrency limit.
-    Slow,
-    /// The client has too many connections.
-    Crowded,
-    /// The local TLS files are unusable, so all clients are refused.
-    Unable,
-    /// The client disconnected, or another error occurred.
-    Broken,
-}
+closed_set!(
+    /// The result of an incoming handshake. Also used as a label of `zeta_bft_tls_handshakes_total`.
+    HandshakeOutcome {
+        Welcome = "welcome",
+        /// The client sent no certificate.
+        NoCertificate = "no_certificate",
+        /// The certificate has expired or is not yet valid.
+        OutOfTime = "out_of_time",
+        /// The certificate is from another CA or for another use, or the client lacks its private key.
+        NotVouched = "not_vouched",
+        /// The node's CA signed the certificate, but its key belongs to no roster member or configured inspector.
+        NotPinned = "not_pinned",
+        /// The client offered only an older TLS version.
+        OldVersion = "old_version",
+        /// The client did not speak TLS.
+        NotTls = "not_tls",
+        /// The handshake timed out, or was dropped at the concurrency limit.
+        Slow = "slow",
+        /// The client has too many connections.
+        Crowded = "crowded",
+        /// The local TLS files are unusable, so all clients are refused.
+        Unable = "unable",
+        /// The client disconnected, or another error occurred.
+        Broken = "broken",
+    }
+);
 
 impl HandshakeOutcome {
-    pub const ALL: &'static [Self] = &[
-        Self::Welcome,
-        Self::NoCertificate,
-        Self::OutOfTime,
-        Self::NotVouched,
-        Self::NotPinned,
-        Self::OldVersion,
-        Self::NotTls,
-        Self::Slow,
-        Self::Crowded,
-        Self::Unable,
-        Self::Broken,
-    ];
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Welcome => "welcome",
-            Self::NoCertificate => "no_certificate",
-            Self::OutOfTime => "out_of_time",
-            Self::NotVouched => "not_vouched",
-            Self::NotPinned => "not_pinned",
-            Self::OldVersion => "old_version",
-            Self::NotTls => "not_tls",
-            Self::Slow => "slow",
-            Self::Crowded => "crowded",
-            Self::Unable => "unable",
-            Self::Broken => "broken",
-        }
-    }
-
     /// Classifies the error of a failed handshake.
     fn from_error(error: &std::io::Error) -> Self {
         use rustls::{CertificateError as Bad, Error, PeerIncompatible};

@@ -6,6 +6,7 @@
 //! `schedstat` counts time spent waiting for a CPU only once the process runs again. A process that is still waiting
 //! therefore shows no delay. It can be recognised because it is runnable but has used no new CPU time.
 
+use super::evidence::closed_set;
 use std::time::Duration;
 
 /// A scheduler sample of a process's main thread, which is the thread that answers challenges.
@@ -33,28 +34,21 @@ pub enum SchedulerState {
     Traced,
 }
 
-/// Why a process could not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum SilenceExcuse {
-    /// The process got too little CPU time between the two samples. Either it waited for a CPU for at least half of
-    /// that period, or it is runnable but ran for less than half.
-    Starved,
-    /// The process is waiting for disk or memory.
-    Blocked,
-    /// A debugger stopped the process.
-    Traced,
-}
+closed_set!(
+    /// Why a process could not answer.
+    #[derive(serde::Serialize, serde::Deserialize)]
+    SilenceExcuse {
+        /// The process got too little CPU time between the two samples. Either it waited for a CPU for at least half of
+        /// that period, or it is runnable but ran for less than half.
+        Starved = "starved",
+        /// The process is waiting for disk or memory.
+        Blocked = "blocked",
+        /// A debugger stopped the process.
+        Traced = "traced",
+    }
+);
 
 impl SilenceExcuse {
-    /// The name in events and metrics.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Starved => "starved",
-            Self::Blocked => "blocked",
-            Self::Traced => "traced",
-        }
-    }
-
     /// A phrase for messages, to follow the name of the process.
     pub const fn text(self) -> &'static str {
         match self {

@@ -15,24 +15,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_policy::steps::runs_in_own_unit;
 
-/// Whether the warden carries out repairs or only records them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// Runs the whole protocol and writes WOULD_ACT receipts, but repairs nothing.
-    Observe,
-    /// Carries out repairs.
-    Act,
-}
-
-impl Mode {
-    /// The value of `mode` in node.toml.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Observe => "observe",
-            Self::Act => "act",
-        }
+closed_set!(
+    /// Whether the warden carries out repairs or only records them.
+    Mode {
+        /// Runs the whole protocol and writes WOULD_ACT receipts, but repairs nothing.
+        Observe = "observe",
+        /// Carries out repairs.
+        Act = "act",
     }
-}
+);
 
 /// What kind of unit a guarded subject is.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -69,29 +69,20 @@ pub struct PersonaStatus {
     pub policy_matches: Option<bool>,
 }
 
-/// Why repairs of a subject are paused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-pub enum HeldBy {
-    /// The operator's hold.
-    Operator,
-    /// The journal is unusable.
-    Journal,
-    /// Every repair step has failed.
-    Ladder,
-    /// The budget is spent. Repairs resume when it refills.
-    Budget,
-}
-
-impl HeldBy {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Operator => "operator",
-            Self::Journal => "journal",
-            Self::Ladder => "ladder",
-            Self::Budget => "budget",
-        }
+closed_set!(
+    /// Why repairs of a subject are paused.
+    #[derive(serde::Serialize, serde::Deserialize)]
+    HeldBy {
+        /// The operator's hold.
+        Operator = "operator",
+        /// The journal is unusable.
+        Journal = "journal",
+        /// Every repair step has failed.
+        Ladder = "ladder",
+        /// The budget is spent. Repairs resume when it refills.
+        Budget = "budget",
     }
-}
+);
 
 /// One subject, as the warden sees it.
 #[derive(Clone, Debug)]

@@ -117,7 +117,7 @@ pub enum UnitReading {
 }
 
 /// How to interpret exit status 0 of a subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum ExitZero {
     /// Exit status 0 is an intended stop.
     Operator,

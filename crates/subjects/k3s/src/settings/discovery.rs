@@ -85,14 +85,12 @@ pub struct K3sSetup {
     /// The name of this node's Kubernetes Node object. `None` if there is no kubelet or the name is unknown.
     pub node_name: Option<String>,
     /// The log file named by k3s's `--log` option.
-    #[serde(default)]
     pub log_file: Option<PathBuf>,
     #[serde(default)]
     pub(crate) kubelet_arguments: KubeletArguments,
     /// Whether k3s starts its own containerd. False if it runs no kubelet or uses another container runtime.
     #[serde(default)]
     pub(crate) starts_containerd: bool,
-    #[serde(default)]
     pub(crate) flannel_interface: Option<String>,
     /// Whether k3s can start with a new address of the host: it is a worker, and no option names the old one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

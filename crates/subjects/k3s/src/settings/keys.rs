@@ -2,7 +2,7 @@
 
 use super::config::{ALL_NAMESPACES, DEFAULT_FAILED_SAMPLES, DEFAULT_GRACE, K3sConfig};
 use super::pods::{IgnoredWorkload, PodSettings, is_valid_namespace_name};
-use super::rules::parse::{self, BuiltInName, FaultFragment, RoleWord};
+use super::rules::parse::{self, BuiltInName, FaultFragment};
 use super::rules::{CLUSTER_DNS_RULE, Rule, UPSTREAM_DNS_RULE};
 use super::schedule::{MaintenanceWindow, RestartTurn, SECONDS_PER_DAY};
 use super::{ApiCredential, K3sSettings, NodeRole};
@@ -24,7 +24,7 @@ const MAX_NAMESPACES: usize = 32;
 /// The k3s-only keys from one configuration file. They share a TOML table with the keys common to all subjects.
 #[derive(Debug)]
 pub struct K3sKeys<'a> {
-    pub role: &'a MaybeSpanned<RoleWord>,
+    pub role: &'a MaybeSpanned<NodeRole>,
     pub data_dir: &'a MaybeSpanned<String>,
     pub api: &'a MaybeSpanned<String>,
     pub ca: &'a MaybeSpanned<String>,
@@ -83,7 +83,7 @@ pub fn default_ladder(role: NodeRole, agent_directory: &Path, datastore: &Path) 
 
 /// The configured role; the default is server.
 pub fn configured_role(keys: &MergedTable<K3sKeys<'_>>) -> NodeRole {
-    keys.get(|keys| keys.role).map_or(NodeRole::Server, |key| key.value.to_role())
+    keys.get(|keys| keys.role).map_or(NodeRole::Server, |key| *key.value)
 }
 
 /// Builds the k3s configuration. `node` is zeta-bft's name for this node. The caller must have validated `data_dir`,

@@ -162,7 +162,7 @@ fn overwrite(path: &Path, content: &[u8]) -> Result<(), RollbackError> {
 /// Brings a deleted file back, for its owner alone.
 fn recreate(path: &Path, content: &[u8], damage: SettingsDamage) -> Result<(), RollbackError> {
     let dir = path.parent().unwrap_or(path);
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
+    files::create_directories(dir, 0o700).at(dir)?;
 
     let mode = if damage == SettingsDamage::Script { 0o700 } else { PRIVATE_MODE };
     files::create(path, content, mode).at(path)

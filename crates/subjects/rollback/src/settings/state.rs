@@ -9,6 +9,7 @@ use crate::tree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::{clock, files};
 use zeta_bft_judge::{RepairAttempt, SettingsRemedy};
@@ -248,28 +249,23 @@ impl SettingsState {
     }
 }
 
-/// A stored version of a settings file.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum StoredVersion {
-    /// The last working tick began with it.
-    Good,
-    /// The latest that could be parsed.
-    Latest,
-    /// A restore would install it.
-    Repaired,
-    /// It had a restriction that a tick removed.
-    Stricter,
-}
+closed_set!(
+    /// A stored version of a settings file. Its name begins the name of the copy.
+    StoredVersion {
+        /// The last working tick began with it.
+        Good = "good",
+        /// The latest that could be parsed.
+        Latest = "latest",
+        /// A restore would install it.
+        Repaired = "repaired",
+        /// It had a restriction that a tick removed.
+        Stricter = "stricter",
+    }
+);
 
 impl StoredVersion {
     pub fn path(self, dir: &Path, file: &Path) -> PathBuf {
-        let version = match self {
-            Self::Good => "good",
-            Self::Latest => "latest",
-            Self::Repaired => "repaired",
-            Self::Stricter => "stricter",
-        };
-        dir.join(format!("{version}-{}", stored_name(file)))
+        dir.join(format!("{self}-{}", stored_name(file)))
     }
 
     pub fn read(self, dir: &Path, file: &Path) -> Result<Vec<u8>, RollbackError> {
@@ -287,8 +283,7 @@ impl StoredVersion {
     }
 
     pub(crate) fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
-        let paths = [Self::Good, Self::Latest, Self::Repaired, Self::Stricter].map(|version| version.path(dir, file));
-        paths.iter().try_for_each(|path| files::remove(path).at(path))
+        Self::ALL.iter().map(|version| version.path(dir, file)).try_for_each(|path| files::remove(&path).at(&path))
     }
 }
 

@@ -72,7 +72,8 @@ pub(super) fn build_job(
         None => Harness::from_name(&tick.harness)?,
     };
 
-    let permissions = lower_permissions(profile.permissions, config.profiles.get(name)?.permissions);
+    // When a persona's tick runs in another persona's wrapper, it gets the lower of the two personas' levels.
+    let permissions = profile.permissions.min(config.profiles.get(name)?.permissions);
     let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
     extra_args.extend(preset::extra_directory_argument(harness, &workspace.dir, permissions));
 
@@ -108,16 +109,6 @@ pub(super) fn build_job(
         job.version_probe = Some(harness.probe(None));
     }
     Some((job, introduction))
-}
-
-/// The lower of two permission levels. When a persona's tick runs in another persona's wrapper, it gets the lower of
-/// the two personas' levels.
-fn lower_permissions(a: Permissions, b: Permissions) -> Permissions {
-    match (a, b) {
-        (Permissions::Default, _) | (_, Permissions::Default) => Permissions::Default,
-        (Permissions::Edit, _) | (_, Permissions::Edit) => Permissions::Edit,
-        _ => a,
-    }
 }
 
 /// The persona's name, rules and memory directory, for the end of the prompt and the top of the brief.

@@ -24,13 +24,6 @@ use zeta_bft_policy::types::Timestamp;
 /// runs would otherwise cost them a repair.
 const STEADY_RUN_TIME: Duration = Duration::from_secs(5);
 
-/// What the configuration expects of a unit.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct UnitExpectations {
-    /// The value of `exit0`, if the operator wrote it.
-    pub exit_zero: Option<ExitZero>,
-}
-
 /// A unit's state and context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::systemd) struct JudgedUnit {
@@ -49,12 +42,12 @@ impl UnitGraph {
         name: &str,
         state: UnitState,
         is_stop_saved: bool,
-        expected: UnitExpectations,
+        exit_zero: Option<ExitZero>,
         clocks: ClockReadings,
     ) -> JudgedUnit {
         let mut judged = JudgedUnit { state, context: UnitContext::default(), expires_at: None };
         let Some(unit) = self.units.get(name) else { return judged };
-        judged.context = self.unit_context(name, unit, expected, clocks);
+        judged.context = self.unit_context(name, unit, exit_zero, clocks);
 
         let is_triggered = self.is_triggered(name, unit);
         let is_live =
@@ -77,7 +70,7 @@ impl UnitGraph {
                     let saved_stop_applies = is_stop_saved && !unit.properties.start_check_failed();
                     if !saved_stop_applies {
                         let was_end_seen = ending.is_some();
-                        self.judge_own_end(name, unit, was_end_seen, expected, &mut judged);
+                        self.judge_own_end(name, unit, was_end_seen, exit_zero, &mut judged);
                     }
                 }
             }
@@ -86,7 +79,7 @@ impl UnitGraph {
             judged.state.stop_requested = false;
         }
 
-        if is_triggered && !judged.state.stop_requested && expected.exit_zero != Some(ExitZero::Fault) {
+        if is_triggered && !judged.state.stop_requested && exit_zero != Some(ExitZero::Fault) {
             self.judge_triggered(name, unit, clocks, &mut judged);
         }
 
@@ -162,7 +155,7 @@ impl UnitGraph {
         name: &str,
         unit: &GraphUnit,
         was_end_seen: bool,
-        expected: UnitExpectations,
+        exit_zero: Option<ExitZero>,
         judged: &mut JudgedUnit,
     ) {
         let JudgedUnit { state, context, .. } = judged;
@@ -190,7 +183,7 @@ impl UnitGraph {
             }
         };
         let is_finished_task = properties.is_oneshot() && self.triggers(name, unit).next().is_none();
-        state.stop_requested = match (&cause, expected.exit_zero) {
+        state.stop_requested = match (&cause, exit_zero) {
             (Some(DownCause::NeverStarted), _) => self.is_unwanted(name, unit),
             (Some(DownCause::CleanExit), None) => is_finished_task && properties.exited_with_zero(),
             (Some(DownCause::CleanExit | DownCause::PreventsRestart), Some(ExitZero::Operator)) => {
@@ -261,7 +254,7 @@ impl UnitGraph {
         &self,
         name: &str,
         unit: &GraphUnit,
-        expected: UnitExpectations,
+        exit_zero: Option<ExitZero>,
         clocks: ClockReadings,
     ) -> UnitContext {
         let restarted = self.units_restarted_with(name, unit);
@@ -302,16 +295,12 @@ impl UnitGraph {
             Some(after_run) if runs_again => after_run,
             _ => &unit.properties,
         };
-        let is_declared_daemon = expected.exit_zero == Some(ExitZero::Fault) && !unit.properties.is_oneshot();
+        let is_declared_daemon = exit_zero == Some(ExitZero::Fault) && !unit.properties.is_oneshot();
 
         UnitContext {
-            cause: None,
             note: unit.properties.status_note(clocks),
-            job_trouble: None,
-            trouble_since: None,
             is_timer_in_doubt: self.may_timer_not_repeat(name, unit, clocks) && !is_declared_daemon,
             pending: unit.properties.pending_operation(),
-            is_own_stop: false,
             has_no_process: unit.properties.remains_without_process() || is_group,
             parts,
             is_job: self.is_scheduled_job(name, unit) && !is_declared_daemon,
@@ -324,6 +313,7 @@ impl UnitGraph {
             would_start: would_start.collect(),
             would_restart,
             would_stop: rivals.filter(is_running).cloned().collect(),
+            ..UnitContext::default()
         }
     }
 

@@ -18,14 +18,13 @@ struct Systemd {
     /// Monotonic microseconds.
     now: u64,
     jobs: u32,
-    expected: UnitExpectations,
+    exit_zero: Option<ExitZero>,
 }
 
 impl Systemd {
     /// Both units run, and `app` has this dependency on `db`.
     fn with(dependency: &str) -> Self {
-        let mut systemd =
-            Self { graph: UnitGraph::default(), now: 1_000_000, jobs: 0, expected: UnitExpectations::default() };
+        let mut systemd = Self { graph: UnitGraph::default(), now: 1_000_000, jobs: 0, exit_zero: None };
         systemd.graph.add_subject(APP, &SubjectName::new("app").unwrap(), None);
         for unit in [DB, APP] {
             let mut facts = UnitProperties::default();
@@ -118,7 +117,7 @@ impl Systemd {
         self.graph.guess_endings(clocks);
         let state =
             self.graph.units[APP].properties.unit_state(UnitMemory::default(), BootId::default(), clocks).unwrap();
-        self.graph.judge_unit(APP, state, false, self.expected, clocks)
+        self.graph.judge_unit(APP, state, false, self.exit_zero, clocks)
     }
 
     fn read(&mut self) -> (UnitReading, Option<DownCause>) {

@@ -81,7 +81,7 @@ impl TlsIdentity {
         }
 
         let revoked = self.clone().wait_until_revoked(chain, holder.clone());
-        let channel = single_use_channel(ClosableStream::new(stream, (), revoked), KEEP_ALIVE).await;
+        let channel = single_use_channel(ClosableStream::new(stream, (), revoked), Some(KEEP_ALIVE)).await;
         let channel = channel.map_err(|source| TlsConnectError::Handshake { address, source })?;
         Ok((channel, holder))
     }

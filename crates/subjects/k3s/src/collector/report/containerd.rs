@@ -75,7 +75,6 @@ pub struct ContainerdFacts {
     /// The failure that containerd logged since k3s started. `None` while containerd is ready.
     pub failure: Option<ContainerdFailure>,
     /// The name of the pause image, if containerd does not have it and could not pull it.
-    #[serde(default)]
     pub missing_pause_image: Option<String>,
 }
 

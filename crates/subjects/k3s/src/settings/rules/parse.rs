@@ -41,7 +41,7 @@ pub struct FaultFragment {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WhenFragment {
-    role: Option<RoleWord>,
+    role: Option<NodeRole>,
     unit: Keywords<UnitWord>,
     older_than: Option<ConfigDuration>,
     ping: Keywords<AnswerWord>,
@@ -428,7 +428,7 @@ fn parse_conditions(
         (EndpointWord::KubeProxy, &written.kube_proxy),
     ];
     let when = RuleConditions {
-        role: written.role.map(RoleWord::to_role),
+        role: written.role,
         unit: written.unit.0.clone(),
         older_than: written.older_than.map(|length| length.0),
         ports: ports
@@ -476,21 +476,4 @@ fn compile_pattern(text: &str, place: SourceLocation) -> Result<LogRegex, Source
         return Err(place.error("this pattern matches every line"));
     }
     Ok(pattern)
-}
-
-/// The value of a `role` key.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RoleWord {
-    Server,
-    Agent,
-}
-
-impl RoleWord {
-    pub(crate) const fn to_role(self) -> NodeRole {
-        match self {
-            Self::Server => NodeRole::Server,
-            Self::Agent => NodeRole::Agent,
-        }
-    }
 }

@@ -149,7 +149,7 @@ fn a_declared_daemon_leaves_its_timer_in_no_doubt() {
     systemd.start(APP);
     assert!(systemd.judge().context.is_timer_in_doubt, "no date has been seen");
 
-    systemd.expected = UnitExpectations { exit_zero: Some(ExitZero::Fault) };
+    systemd.exit_zero = Some(ExitZero::Fault);
     assert!(!systemd.judge().context.is_timer_in_doubt);
 }
 
@@ -192,7 +192,7 @@ fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_
         ("exit0 = fault", u64::MAX, Some(ExitZero::Fault), false),
     ] {
         let mut systemd = Systemd::with_timer("running", "OnUnitActiveUSec", None);
-        systemd.expected = UnitExpectations { exit_zero };
+        systemd.exit_zero = exit_zero;
         let limits = [("RuntimeMaxUSec", limit.into()), ("TimeoutStartUSec", MINUTE.into())];
         systemd.signal(APP, limits.into_iter().chain([("Type", "simple".into())]).collect());
         systemd.start(APP);
