@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{BootId, SubjectName, Timestamp};
+use zeta_bft_host::polled::PolledFileError;
 use zeta_bft_k3s::collector::report::{CollectedFile, FRESH, ReportRejection};
 
 /// The fixed boot ID that the fuzz targets use.
@@ -23,6 +24,6 @@ pub(crate) fn collector(data: &[u8]) {
     assert!(facts.fatal.as_ref().is_none_or(|fatal| fatal.line.len() <= 1024));
     assert_eq!(read(NOW, BOOT).ok(), Some(facts), "parsing is deterministic");
     let later = NOW + FRESH + FRESH + Duration::from_nanos(1);
-    assert!(matches!(read(later, BOOT), Err(ReportRejection::Stale { .. })), "the facts expire");
+    assert!(matches!(read(later, BOOT), Err(ReportRejection::File(PolledFileError::Stale { .. }))), "the facts expire");
     assert!(matches!(read(NOW, BootId([2; 16])), Err(ReportRejection::OtherBoot)));
 }

@@ -3,6 +3,7 @@
 use super::finding::ReportSection;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_host::polled::PolledFileError;
 use zeta_bft_k3s::collector::report::{CollectedFile, ReportRejection};
 
 const UNIT: &str = "zeta-bft-lookout.service";
@@ -31,14 +32,18 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
             Err(ReportRejection::OtherBoot) => {
                 section.skipped("lookout-unread", subject, ReportRejection::OtherBoot.to_string())
             }
-            Err(ReportRejection::Unreadable(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            Err(ReportRejection::File(PolledFileError::Unreadable(error)))
+                if error.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
                 section.skipped("lookout-unread", subject, "only root and the daemons can read the collector's report")
             }
             Err(rejection) => {
                 let text = format!("{rejection}; agents cannot see k3s's error log or detect empty key files");
                 let fix = format!("check `journalctl -u {UNIT}`, then run `systemctl restart {UNIT}`");
                 match rejection {
-                    ReportRejection::NotRoots(_) | ReportRejection::Writable(_) => {
+                    ReportRejection::File(
+                        PolledFileError::WrongOwner { .. } | PolledFileError::WritableByOthers { .. },
+                    ) => {
                         let fix = "find out what changed the file (this takes root access); ".to_owned() + &fix;
                         section.error("lookout-forged", subject, text, fix);
                     }

@@ -65,6 +65,7 @@ use tls::{IdentityLoader, TlsIdentity};
 use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
+use zeta_bft_host::polled::PolledFileError;
 
 /// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
 /// look like a hang. `/readyz` covers etcd.
@@ -507,8 +508,6 @@ impl K3sObserver {
             fatal: fatal.filter(|fatal| Some(fatal.run) != self.last_killed_run),
             others: count_probed_and_failing(&others),
             other_answers: others,
-            split: None,
-            awaits_server: false,
             log: logged_by.map(|run| (run, details.log)),
             api_query,
             mismatches: mismatches.unwrap_or_default(),
@@ -517,13 +516,9 @@ impl K3sObserver {
             conditions,
             levels: details.disks.map(|disks| self.trends.add_readings(at, [disks, details.memory_and_pids].concat())),
             runtime: if is_report_current { details.runtime } else { None },
-            cut_off: None,
             lost_link,
-            service_outage: None,
-            host_faults: Vec::new(),
-            lacks_named_address: false,
-            starved: None,
             etcd: details.etcd,
+            ..Sample::default()
         };
         self.should_probe_other_servers |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
 
@@ -645,7 +640,7 @@ impl SampleFileReader {
                 let mut files = self.files.look();
                 files.unseen.insert(0, why.clone());
                 // The warden itself reports a collector that does not run.
-                let unreadable = if matches!(error, ReportRejection::Missing) {
+                let unreadable = if matches!(error, ReportRejection::File(PolledFileError::Missing)) {
                     BTreeMap::new()
                 } else {
                     BTreeMap::from([(FactSource::Report, why)])

@@ -16,7 +16,7 @@ use super::files::FileFacts;
 use super::flannel::FlannelSetup;
 use crate::collector::coredns::CoreDnsPod;
 use crate::log::RunLog;
-use crate::log::fatal::{FATAL_MAX, Fatal, parse_invocation_id};
+use crate::log::fatal::{FATAL_MAX, Fatal, hex_invocation_id};
 use crate::settings::discovery::K3sSetup;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::discovery::eviction::usage::ResourceUsage;
@@ -37,11 +37,14 @@ const VERSION: u32 = 1;
 pub const FRESH: Duration = Duration::from_secs(20);
 /// Maximum size of a report, in bytes.
 const MAX_REPORT_BYTES: u64 = 256 * 1024;
+const STATUS_HINT: &str = "see `systemctl status zeta-bft-lookout`";
 
 /// An invocation of the k3s unit, as systemd records it in `/run/systemd/units`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SeenRun {
     /// The id of the current invocation, or of the last one seen.
+    #[serde(with = "hex_invocation_id")]
     pub invocation: InvocationId,
     /// Whether the invocation was still running.
     pub goes_on: bool,
@@ -120,18 +123,8 @@ pub(crate) struct RestartFacts {
 /// Why a report from the collector is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportRejection {
-    #[error("the collector has published nothing; see `systemctl status zeta-bft-lookout`")]
-    Missing,
-    #[error("cannot read the collector's file: {0}")]
-    Unreadable(#[source] io::Error),
-    /// The file is owned by this uid instead of root.
-    #[error("the collector's file is owned by uid {0}, not by root")]
-    NotRoots(u32),
-    /// The file has this mode, which lets other users write it.
-    #[error("the collector's file has mode {0:04o}, which lets other users write it")]
-    Writable(u32),
-    #[error("the collector's file is larger than {MAX_REPORT_BYTES} bytes")]
-    TooLong,
+    #[error("{}", describe_file_error(.0))]
+    File(PolledFileError),
     #[error("the collector's file is malformed: {0}")]
     Malformed(String),
     /// The report is for a different subject, named in the field.
@@ -140,31 +133,27 @@ pub enum ReportRejection {
     /// The report was written before the last boot.
     #[error("the collector's file is from another boot")]
     OtherBoot,
-    #[error("the collector's file is {age:?} old (limit {FRESH:?}); see `systemctl status zeta-bft-lookout`")]
-    Stale { age: Duration },
-    /// The report's time is in the future.
-    #[error("the collector's file is dated {ahead:?} in the future")]
-    Ahead { ahead: Duration },
 }
 
-fn to_report_rejection(rejected: PolledFileError) -> ReportRejection {
-    match rejected {
-        PolledFileError::Missing => ReportRejection::Missing,
-        PolledFileError::Unreadable(error) => ReportRejection::Unreadable(error),
-        PolledFileError::WrongOwner { uid } => ReportRejection::NotRoots(uid),
-        PolledFileError::WritableByOthers { mode } => ReportRejection::Writable(mode),
-        PolledFileError::TooLarge => ReportRejection::TooLong,
-        PolledFileError::Malformed(error) => ReportRejection::Malformed(error.to_string()),
-        PolledFileError::Stale { age } => ReportRejection::Stale { age },
-        PolledFileError::InFuture { ahead } => ReportRejection::Ahead { ahead },
-    }
+fn describe_file_error(error: &PolledFileError) -> String {
+    let flaw = match error {
+        PolledFileError::Missing => return format!("the collector has published nothing; {STATUS_HINT}"),
+        PolledFileError::Unreadable(error) => return format!("cannot read the collector's file: {error}"),
+        PolledFileError::WrongOwner { uid } => format!("is owned by uid {uid}, not by root"),
+        PolledFileError::WritableByOthers { mode } => format!("has mode {mode:04o}, which lets other users write it"),
+        PolledFileError::TooLarge => format!("is larger than {MAX_REPORT_BYTES} bytes"),
+        PolledFileError::Malformed(error) => format!("is malformed: {error}"),
+        PolledFileError::Stale { age } => format!("is {age:?} old (limit {FRESH:?}); {STATUS_HINT}"),
+        PolledFileError::InFuture { ahead } => format!("is dated {ahead:?} in the future"),
+    };
+    format!("the collector's file {flaw}")
 }
 
 /// Rejects `content` if it is too old. It may be dated a little after `now`, because its file was read after `now`.
 fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), ReportRejection> {
     match content.check_age(now) {
         Err(PolledFileError::InFuture { ahead }) if ahead <= FRESH => Ok(()),
-        checked => checked.map_err(to_report_rejection),
+        checked => checked.map_err(ReportRejection::File),
     }
 }
 
@@ -177,10 +166,10 @@ struct PublishedReport {
     boot: String,
     /// When the sample was taken, in nanoseconds of `CLOCK_BOOTTIME`.
     taken_at: u64,
-    run: Option<PublishedRun>,
+    run: Option<SeenRun>,
     journal: bool,
     files: FileFacts,
-    fatal: Option<PublishedFatal>,
+    fatal: Option<Fatal>,
 }
 
 impl Dated for PublishedReport {
@@ -189,20 +178,6 @@ impl Dated for PublishedReport {
     fn date(&self) -> Timestamp {
         Timestamp::from_nanos(self.taken_at)
     }
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PublishedRun {
-    invocation: String,
-    goes_on: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PublishedFatal {
-    line: String,
-    run: String,
 }
 
 /// Writes the report for a [`CollectedFile`] to read. It quotes k3s's log, so only `readers` may. On an error the
@@ -220,13 +195,10 @@ pub fn publish(
         subject: subject.to_string(),
         boot: boot.to_string(),
         taken_at: taken_at.as_nanos(),
-        run: facts.run.map(|run| PublishedRun { invocation: run.invocation.to_string(), goes_on: run.goes_on }),
+        run: facts.run,
         journal: facts.journal,
         files: facts.files.clone(),
-        fatal: facts
-            .fatal
-            .as_ref()
-            .map(|fatal| PublishedFatal { line: fatal.line.clone(), run: fatal.run.to_string() }),
+        fatal: facts.fatal.clone(),
     };
 
     let files = &mut published.files;
@@ -299,8 +271,9 @@ impl CollectedFile {
     /// Reads and validates the collector's report. Pass a fresh [`clock::now`] as `now`, because the report's age is
     /// checked against it.
     pub fn believed(&self, now: Timestamp) -> Result<RootFacts, ReportRejection> {
-        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(to_report_rejection)?;
-        self.understood(&text, || clock::boot_id().map_err(ReportRejection::Unreadable), now)
+        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(ReportRejection::File)?;
+        let read_boot_id = || clock::boot_id().map_err(PolledFileError::Unreadable).map_err(ReportRejection::File);
+        self.understood(&text, read_boot_id, now)
     }
 
     /// Parses and validates the text of a report. The caller has checked the file's owner and mode.
@@ -323,26 +296,12 @@ impl CollectedFile {
         }
         check_age(&published, now)?;
 
-        let parse_id = |text: String| {
-            parse_invocation_id(&text)
-                .ok_or_else(|| ReportRejection::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
-        };
-        let run = match published.run {
-            Some(run) => Some(SeenRun { invocation: parse_id(run.invocation)?, goes_on: run.goes_on }),
-            None => None,
-        };
-        let fatal = match published.fatal {
-            Some(fatal) if fatal.line.len() > FATAL_MAX => {
-                let length = fatal.line.len();
-                return Err(ReportRejection::Malformed(format!(
-                    "the fatal line has {length} bytes, limit {FATAL_MAX}"
-                )));
-            }
-            Some(fatal) => Some(Fatal { line: fatal.line, run: parse_id(fatal.run)? }),
-            None => None,
-        };
+        if let Some(length) = published.fatal.as_ref().map(|fatal| fatal.line.len()).filter(|bytes| *bytes > FATAL_MAX)
+        {
+            return Err(ReportRejection::Malformed(format!("the fatal line has {length} bytes, limit {FATAL_MAX}")));
+        }
 
-        Ok(RootFacts { files: published.files, fatal, run, journal: published.journal })
+        Ok(RootFacts { files: published.files, fatal: published.fatal, run: published.run, journal: published.journal })
     }
 
     /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user

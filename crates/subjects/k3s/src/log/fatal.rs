@@ -54,11 +54,13 @@ const MAX_ENTRY_BYTES: usize = 64 * 1024;
 const MAX_READ_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The log line that explains why k3s exited.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Fatal {
     /// A single line of at most [`FATAL_MAX`] bytes, with secrets masked.
     pub line: String,
     /// The invocation of k3s that logged the line.
+    #[serde(with = "hex_invocation_id")]
     pub run: InvocationId,
 }
 
@@ -199,6 +201,21 @@ fn read_panic_announcement(journal: &mut impl BufRead, line: &str, pid: u32) -> 
 /// Parses an invocation id: 32 hexadecimal digits.
 pub(crate) fn parse_invocation_id(text: &str) -> Option<InvocationId> {
     InvocationId::from_slice(&data_encoding::HEXLOWER.decode(text.as_bytes()).ok()?)
+}
+
+/// Serialises an invocation id as systemd writes it.
+pub(crate) mod hex_invocation_id {
+    use super::{InvocationId, parse_invocation_id};
+    use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
+
+    pub(crate) fn serialize<S: Serializer>(id: &InvocationId, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(id)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<InvocationId, D::Error> {
+        parse_invocation_id(&String::deserialize(deserializer)?)
+            .ok_or_else(|| D::Error::custom("an invocation id must be 32 hexadecimal digits"))
+    }
 }
 
 #[derive(serde::Deserialize)]

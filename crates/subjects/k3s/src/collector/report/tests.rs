@@ -96,13 +96,15 @@ fn a_collector_report_older_than_four_sample_intervals_is_stale() {
     let fixture = Fixture::new();
     assert!(fixture.lookout().believed(fixture.at + FRESH).is_ok());
     let late = fixture.at + FRESH + Duration::from_millis(1);
-    assert!(matches!(fixture.lookout().believed(late), Err(ReportRejection::Stale { age }) if age > FRESH));
+    assert!(
+        matches!(fixture.lookout().believed(late), Err(ReportRejection::File(PolledFileError::Stale { age })) if age > FRESH)
+    );
     fixture.unseen(&fixture.lookout(), late, "20.001s old");
     // Accept a report dated slightly ahead, since it may be written just after the clock is read. Reject a report dated
     // far ahead, which would otherwise stay valid too long.
     assert!(fixture.lookout().believed(fixture.at - Duration::from_millis(1)).is_ok());
     let early = fixture.at - (FRESH + Duration::from_millis(1));
-    assert!(matches!(fixture.lookout().believed(early), Err(ReportRejection::Ahead { .. })));
+    assert!(matches!(fixture.lookout().believed(early), Err(ReportRejection::File(PolledFileError::InFuture { .. }))));
 }
 
 #[test]
@@ -116,11 +118,15 @@ fn a_report_from_another_boot_is_rejected() {
 fn a_report_that_another_user_could_have_written_is_rejected() {
     let fixture = Fixture::new();
     let of_another = with_owner_for_tests(fixture.lookout(), me() + 1);
-    assert!(matches!(of_another.believed(fixture.at), Err(ReportRejection::NotRoots(uid)) if uid == me()));
+    assert!(
+        matches!(of_another.believed(fixture.at), Err(ReportRejection::File(PolledFileError::WrongOwner { uid })) if uid == me())
+    );
     fixture.unseen(&of_another, fixture.at, "not by root");
     for mode in [0o664, 0o646, 0o666] {
         fs::set_permissions(fixture.path(), fs::Permissions::from_mode(mode)).unwrap();
-        assert!(matches!(fixture.believed(), Err(ReportRejection::Writable(found)) if found == mode));
+        assert!(
+            matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::WritableByOthers { mode: found })) if found == mode)
+        );
     }
     fixture.unseen(&fixture.lookout(), fixture.at, "0666");
 }
@@ -136,7 +142,7 @@ fn a_truncated_or_oversized_report_is_rejected() {
     fixture.unseen(&fixture.lookout(), fixture.at, "malformed");
     let file = fs::File::create(fixture.path()).unwrap();
     file.set_len(1 << 40).unwrap();
-    assert!(matches!(fixture.believed(), Err(ReportRejection::TooLong)));
+    assert!(matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::TooLarge))));
     fixture.unseen(&fixture.lookout(), fixture.at, "larger than 262144 bytes");
 }
 
@@ -144,16 +150,16 @@ fn a_truncated_or_oversized_report_is_rejected() {
 fn a_missing_report_a_symlink_and_a_pipe_are_rejected_without_blocking() {
     let fixture = Fixture::new();
     fs::remove_file(fixture.path()).unwrap();
-    assert!(matches!(fixture.believed(), Err(ReportRejection::Missing)));
+    assert!(matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::Missing))));
     fixture.unseen(&fixture.lookout(), fixture.at, "systemctl status zeta-bft-lookout");
     let other = fixture.dir.path().join("other");
     fs::write(&other, "{}").unwrap();
     std::os::unix::fs::symlink(&other, fixture.path()).unwrap();
-    assert!(matches!(fixture.believed(), Err(ReportRejection::Unreadable(_))), "a link");
+    assert!(matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::Unreadable(_)))), "a link");
     fs::remove_file(fixture.path()).unwrap();
     let mode = rustix::fs::Mode::from_raw_mode(0o600);
     rustix::fs::mknodat(rustix::fs::CWD, fixture.path(), rustix::fs::FileType::Fifo, mode, 0).unwrap();
-    assert!(matches!(fixture.believed(), Err(ReportRejection::Unreadable(_))), "a pipe");
+    assert!(matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::Unreadable(_)))), "a pipe");
 }
 
 #[test]
