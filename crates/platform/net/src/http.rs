@@ -9,27 +9,26 @@
 
 use crate::exposition::{Exposition, ExpositionFormat};
 use crate::grpc::limits::has_spare_descriptors;
-use axum::Router;
-use axum::extract::State;
-use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
+use axum::serve::Listener;
+use axum::{Extension, Router};
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
 use std::collections::VecDeque;
-use std::future::Future;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio::time::Timeout;
+use tokio::time::timeout;
+use tower::Layer as _;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::ServiceManager;
 
@@ -37,8 +36,6 @@ use zeta_bft_host::paths::ServiceManager;
 const MAX_CONNECTIONS: usize = 32;
 /// Maximum lifetime of a connection, even with keep-alive. A scraper simply reconnects.
 const CONNECTION_LIFE: Duration = Duration::from_secs(60);
-/// The start of the HTTP/2 connection preface (RFC 9113, 3.4). No supported HTTP/1.1 request starts with these bytes.
-const HTTP_2_PREFACE: &[u8] = b"PRI";
 /// Retry interval for an address that is in use.
 const BIND_RETRY: Duration = Duration::from_secs(5);
 /// How long responses in progress may take during shutdown.
@@ -193,16 +190,6 @@ pub fn local_client_address(mut addr: SocketAddr) -> SocketAddr {
     addr
 }
 
-/// The remote end of a request's connection.
-#[derive(Clone, Copy, Debug)]
-pub struct ClientAddress(pub SocketAddr);
-
-impl Connected<IncomingStream<'_, LimitedListener>> for ClientAddress {
-    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
-
 /// Writes the listener's address to `address_file`, and serves `router` in a new task until `shutdown` completes.
 /// Responses in progress then get [`DRAIN_LIMIT`] to finish.
 pub fn serve_on(
@@ -214,37 +201,47 @@ pub fn serve_on(
     let bound = listener.local_addr().map_err(HttpError::PassedIn)?;
     write_address(&address_file, bound);
 
-    let router = router.into_make_service_with_connect_info::<ClientAddress>();
-    let listener = LimitedListener { listener, open: VecDeque::new() };
-    let (drain, draining) = oneshot::channel::<()>();
-    let serving = axum::serve(listener, router).with_graceful_shutdown(async move {
-        shutdown.await;
-        drop(drain);
-    });
-    let task = tokio::spawn(async move {
-        let drain_timeout = async {
-            let _ = draining.await;
-            tokio::time::sleep(DRAIN_LIMIT).await;
+    Ok(HttpServer { addr: bound, task: tokio::spawn(serve_connections(listener, router, shutdown)) })
+}
+
+/// Serves each connection in a task of its own. Handlers find the client's address in [`ConnectInfo`].
+///
+/// `axum::serve` is not used, because HTTP/2 cannot be turned off there: the gRPC code enables that feature in an HTTP
+/// library that both use.
+async fn serve_connections(mut listener: TcpListener, router: Router, shutdown: impl Future<Output = ()>) {
+    let mut shutdown = std::pin::pin!(shutdown);
+    let graceful = GracefulShutdown::new();
+    // One task per connection, oldest first. Aborting a task closes its connection.
+    let mut open = VecDeque::<JoinHandle<_>>::new();
+    loop {
+        let (stream, client) = tokio::select! {
+            accepted = Listener::accept(&mut listener) => accepted,
+            () = &mut shutdown => break,
         };
-        tokio::select! {
-            _ = serving => {}
-            () = drain_timeout => {}
+        if !has_spare_descriptors(&stream) {
+            continue;
         }
-    });
-    Ok(HttpServer { addr: bound, task })
+
+        open.retain(|task| !task.is_finished());
+        if open.len() == MAX_CONNECTIONS
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+
+        let service = TowerToHyperService::new(Extension(ConnectInfo(client)).layer(router.clone()));
+        let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        open.push_back(tokio::spawn(timeout(CONNECTION_LIFE, graceful.watch(connection))));
+    }
+
+    drop(listener);
+    let _ = timeout(DRAIN_LIMIT, graceful.shutdown()).await;
 }
 
 /// Writes the listening address to `path` atomically. A failure is only logged, because any user can fill a shared
 /// tmpfs, and that must not stop the daemon.
 fn write_address(path: &Path, addr: SocketAddr) {
-    let write = || -> std::io::Result<()> {
-        if let Some(directory) = path.parent() {
-            std::fs::create_dir_all(directory)?;
-        }
-        files::replace(path, format!("{addr}\n").as_bytes(), 0o644)
-    };
-
-    if let Err(error) = write() {
+    if let Err(error) = files::replace_with_parents(path, format!("{addr}\n").as_bytes(), 0o644) {
         // Remove the old file: a stale address is worse than none.
         let _ = std::fs::remove_file(path);
         tracing::warn!(path = %path.display(), %addr, %error, "cannot write the metrics address file; continuing without it");
@@ -261,104 +258,5 @@ fn health_response(health: Result<(), String>) -> Response {
     match health {
         Ok(()) => (StatusCode::OK, "ok\n").into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
-    }
-}
-
-/// A listener that limits the number and lifetime of its connections.
-struct LimitedListener {
-    listener: TcpListener,
-    /// One sender per connection, oldest first. Dropping a sender closes its connection.
-    open: VecDeque<oneshot::Sender<()>>,
-}
-
-impl axum::serve::Listener for LimitedListener {
-    type Io = LimitedConnection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (LimitedConnection, SocketAddr) {
-        let (stream, addr) = loop {
-            let accepted = axum::serve::Listener::accept(&mut self.listener).await;
-            if has_spare_descriptors(&accepted.0) {
-                break accepted;
-            }
-        };
-
-        self.open.retain(|open| !open.is_closed());
-        if self.open.len() == MAX_CONNECTIONS {
-            self.open.pop_front();
-        }
-
-        let (open, ended) = oneshot::channel();
-        self.open.push_back(open);
-        let life = Box::pin(tokio::time::timeout(CONNECTION_LIFE, ended));
-        (LimitedConnection { stream, life: Some(life), preface_bytes_matched: 0 }, addr)
-    }
-
-    fn local_addr(&self) -> std::io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-}
-
-struct LimitedConnection {
-    stream: TcpStream,
-    /// Completes when the connection expires or is evicted.
-    life: Option<Pin<Box<Timeout<oneshot::Receiver<()>>>>>,
-    /// Used to detect and reject HTTP/2: how many bytes of [`HTTP_2_PREFACE`] the client has sent so far.
-    /// [`usize::MAX`] once a byte has not matched.
-    preface_bytes_matched: usize,
-}
-
-impl LimitedConnection {
-    /// Polls the connection's lifetime, and returns whether it is over or the connection was evicted.
-    fn has_expired(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.life.as_mut().is_some_and(|life| life.as_mut().poll(cx).is_ready()) {
-            self.life = None;
-        }
-        self.life.is_none()
-    }
-
-    /// Feeds newly read `bytes` to the check, and returns whether the client began with the HTTP/2 preface. HTTP/2 must
-    /// be rejected here because it cannot be turned off in axum: the gRPC code enables that feature in an HTTP library
-    /// that both use.
-    fn detect_http_2(&mut self, bytes: &[u8]) -> bool {
-        for byte in bytes {
-            match HTTP_2_PREFACE.get(self.preface_bytes_matched) {
-                Some(next) if next == byte => self.preface_bytes_matched += 1,
-                Some(_) => self.preface_bytes_matched = usize::MAX,
-                None => break,
-            }
-        }
-        self.preface_bytes_matched == HTTP_2_PREFACE.len()
-    }
-}
-
-impl AsyncRead for LimitedConnection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        if self.has_expired(cx) {
-            return Poll::Ready(Err(std::io::ErrorKind::TimedOut.into()));
-        }
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if self.detect_http_2(&buf.filled()[before..]) {
-            return Poll::Ready(Err(std::io::ErrorKind::Unsupported.into()));
-        }
-        read
-    }
-}
-
-impl AsyncWrite for LimitedConnection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
-        if self.has_expired(cx) {
-            return Poll::Ready(Err(std::io::ErrorKind::TimedOut.into()));
-        }
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

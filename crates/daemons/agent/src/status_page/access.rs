@@ -10,12 +10,11 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use zeta_bft_config::status_page::canonical_host;
-use zeta_bft_net::http::ClientAddress;
 
 /// The minimum time between requests, across all clients. Excess requests wait instead of being refused. They cannot
 /// pile up, because a connection carries one request at a time.
@@ -60,7 +59,7 @@ impl AccessGate {
 /// Middleware that paces the requests, refuses those that the gate does not allow, and adds the security headers.
 pub(super) async fn guard_request(
     State(gate): State<Arc<AccessGate>>,
-    ConnectInfo(ClientAddress(client)): ConnectInfo<ClientAddress>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Response {
