@@ -12,10 +12,10 @@ use zeta_bft_core::protocol::evidence::{
     classify_unit,
 };
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId};
-use zeta_bft_k3s::advice::pods::container_log;
 use zeta_bft_k3s::decision::classify::{self, Finding, ObservedUnit, SampleClassifier};
 use zeta_bft_k3s::decision::history::SampleHistory;
 use zeta_bft_k3s::log::ErrorTally;
+use zeta_bft_k3s::log::container_log;
 use zeta_bft_k3s::log::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
 use zeta_bft_k3s::log::signature::signature;
 use zeta_bft_k3s::probes::dns::query::parse_response;

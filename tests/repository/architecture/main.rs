@@ -210,8 +210,7 @@ fn the_import_check_finds_a_path_in_plain_and_grouped_use_statements() {
 
 #[test]
 fn the_k3s_reference_lists_exactly_the_built_in_rules() {
-    let page = std::fs::read_to_string(testkit::in_repository("docs/k3s.md"))
-        .expect("the k3s reference is readable");
+    let page = std::fs::read_to_string(testkit::in_repository("docs/k3s.md")).expect("the k3s reference is readable");
     let section = page.split("## Rules").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
     let first_cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     let told: BTreeSet<&str> =

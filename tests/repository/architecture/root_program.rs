@@ -14,7 +14,7 @@ const ALLOWED: &str = "
     listenfd memchr mio nu-ansi-term once_cell ordered-stream pin-project-lite proc-macro2 quote rustix sd-notify
     serde serde_core serde_json sha2 sharded-slab signal-hook-registry socket2 syn thiserror thread_local tokio
     tokio-stream tokio-util tracing tracing-core tracing-subscriber typenum unicode-ident uuid uzers winnow zbus
-    zbus_utils zcheapstr zmij zruntime";
+    zbus_utils zcheapstr zmij zocket zruntime";
 
 #[test]
 fn the_root_program_links_only_the_listed_crates() {

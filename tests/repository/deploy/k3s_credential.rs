@@ -105,10 +105,11 @@ fn the_rbac_rules_allow_only_reading_health_version_nodes_and_one_service() {
     let yaml = std::fs::read_to_string(shipped("rbac.yaml")).unwrap();
     let lines: Vec<_> = yaml.lines().filter(|line| !line.starts_with('#')).map(str::trim).collect();
     let of = |key: &str| -> BTreeSet<_> { lines.iter().filter_map(|line| line.strip_prefix(key)).collect() };
-    assert_eq!(of("verbs: "), [r#"["get"]"#, r#"["list"]"#].into());
+    assert_eq!(of("verbs: "), [r#"["get"]"#, r#"["get", "list"]"#, r#"["list"]"#].into());
     assert_eq!(of("resources: "), [r#"["nodes"]"#, r#"["services", "endpointslices"]"#].into());
     assert_eq!(of("- apiGroups: "), [r#"[""]"#, r#"["", "discovery.k8s.io"]"#].into());
-    assert_eq!(yaml.matches("\"list\"").count(), 1);
+    assert_eq!(yaml.matches("\"list\"").count(), 2);
+    assert!(yaml.contains("resources: [\"nodes\"]\n    verbs: [\"get\", \"list\"]"));
     assert!(yaml.contains("\"endpointslices\"]\n    resourceNames: [\"kubernetes\"]\n    verbs: [\"list\"]"));
     let paths = [r#"["/livez", "/livez/*", "/readyz", "/readyz/*", "/ping", "/version"]"#];
     assert_eq!(of("- nonResourceURLs: "), paths.into());

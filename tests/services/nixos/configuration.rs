@@ -20,7 +20,7 @@ pub const EVERYTHING: &str = r#"{
     runbooks.clear-lock = {
       subject = "tunnel"; description = "Move a stale lock file aside."; chosen_by = "check"; user = "root";
       check = [ "/bin/test" "-e" "/a" ]; run = [ "/bin/mv" "/a" "/b" ]; undo = [ "/bin/mv" "/b" "/a" ];
-      check_as_root = true; restart = true; harmless_to_repeat = false; limit = "10s"; verify = "1m";
+      check_as_root = true; restart = true; harmless_to_repeat = false; limit = "10s"; verify = "1m"; enabled = true;
     };
     diagnosis = { personas = [ "otto" "alexa" ]; perDay = 20; timeLimit = "3m"; };
     cluster = "home";

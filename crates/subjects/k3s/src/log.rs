@@ -10,6 +10,7 @@
 //! When no rule matches a line, the page quotes the most frequent current error. A line that is marked as old comes
 //! from an earlier run, or is over a minute old. Its rule can still page and prevent a restart.
 
+pub mod container_log;
 pub mod fatal;
 pub(crate) mod journal;
 mod klog;

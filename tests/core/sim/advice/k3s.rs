@@ -75,7 +75,7 @@ impl Run {
 
 #[test]
 fn a_k3s_without_budget_gets_one_instruction_which_works() {
-    for (third_fault, needs_release) in [(LOST_CNI, false), ("flushed iptables", true)] {
+    for third_fault in [LOST_CNI, "flushed iptables"] {
         let mut run = Run::new();
         for (fault, works_for) in [("hung kubelet", 400), (LOST_CNI, 30)] {
             assert!(run.is_restarted(Some(fault), 400), "{fault}");
@@ -85,12 +85,10 @@ fn a_k3s_without_budget_gets_one_instruction_which_works() {
 
         let text = run.page();
         let advice = Advice::read(&text).unwrap();
-        if advice.order.is_some() {
-            run.node.play(&[Move::Release]);
-            assert!(run.is_restarted(Some(third_fault), 400), "A3: {text}");
-        }
-        assert_eq!(advice.repair_in, None, "{text}");
-        assert_eq!(advice.order.is_some(), needs_release, "{text}");
-        assert_eq!(text.contains("To restart it yourself"), !needs_release, "{text}");
+        assert!(advice.order.is_some() && advice.repair_in.is_none(), "{text}");
+        assert!(!text.contains("To restart it yourself"), "{text}");
+
+        run.node.play(&[Move::Release]);
+        assert!(run.is_restarted(Some(third_fault), 400), "A3: {text}");
     }
 }

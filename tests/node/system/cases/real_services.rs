@@ -46,7 +46,7 @@ pub(super) fn run(stage: &'static Stage, &Run { name, packages, script, clock }:
     let machine = stage.with_package_under(&[&packages::layer(stage, name, packages)?])?;
     stage::install(&machine)?;
     copy_into(&machine, &testkit::in_repository(SCRIPTS), "/opt");
-        copy_into(&machine, &testkit::in_repository(MANUAL), "/opt/real_services");
+    copy_into(&machine, &testkit::in_repository(MANUAL), "/opt/real_services");
     let node = Node::on(machine);
 
     let done = play(&node, script, clock)?;

@@ -79,7 +79,7 @@ fn certificate_params(common_name: &str, hosts: Vec<String>) -> Result<Certifica
 
 fn load_or_create_key(file: &Path) -> Result<KeyPair, SetupError> {
     if !file.exists() {
-        write_if_changed(file, &KeyPair::generate()?.serialize_pem(), 0o600)?;
+        write_if_changed(file, &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem(), 0o600)?;
     }
     KeyPair::from_pem(&read_file(file)?).map_err(file_error(file))
 }

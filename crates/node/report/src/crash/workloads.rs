@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_k3s::advice::pods::{BURST_KEY, container_log};
+use zeta_bft_k3s::advice::pods::BURST_KEY;
+use zeta_bft_k3s::log::container_log;
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_status::warnings::WarningReports;
 

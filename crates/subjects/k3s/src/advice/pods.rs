@@ -12,7 +12,6 @@
 //! * Failed [`sandboxes`] are known from the kubelet's log, so they are reported even if no namespace is watched.
 
 mod client;
-pub mod container_log;
 mod events;
 mod namespace;
 mod sandboxes;

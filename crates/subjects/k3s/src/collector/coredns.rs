@@ -2,7 +2,7 @@
 //!
 //! CoreDNS's log holds the names that pods have asked for. Only a last line with which CoreDNS exits is published.
 
-use crate::advice::pods::container_log::{POD_LOGS_DIRECTORY, decode_cri_log, open_run_log};
+use crate::log::container_log::{POD_LOGS_DIRECTORY, decode_cri_log, open_run_log};
 use crate::log::tail;
 use crate::settings::discovery::FileSystemRoot;
 use crate::settings::discovery::cluster_dns::{SANDBOXES_DIR, kubelet_setting};

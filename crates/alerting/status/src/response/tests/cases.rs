@@ -346,7 +346,7 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
             lost_services(PlannedRepair::Restart { at: in_minutes(4), is_known_fix: false }),
         ),
         ("Only the budget prevents the trial restart", blocked(RestartBlocker::Budget(budget))),
-        ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
+        ("The fault is back soon after its restart", blocked(RestartBlocker::RestartUsed)),
         ("The agents object to the trial restart", blocked(RestartBlocker::AgentsObject(RestartObjection::Edited))),
         ("Services failed briefly, and each probe since is doubtful", doubted),
         ("A start does not finish", starting),
