@@ -9,7 +9,7 @@
 
 use super::facts::RestartBlocker;
 use super::moves::EpisodeMove;
-use super::{EpisodeState, Subject, Warden};
+use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
 use crate::protocol::meaning::VerdictMeaning;
@@ -112,7 +112,7 @@ impl<C: StatementCodec> Warden<C> {
         let blocker = self.check_trial_restart(subject, false).err();
 
         subject.policy.kind == SubjectKind::K3s
-            && matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_))
+            && !subject.state.is_committed()
             && self.quorum_reports_meaning(subject, has_no_rule)
             && matches!(blocker, Some(RestartBlocker::StepAlreadyRan | RestartBlocker::RestartUsed))
     }
