@@ -24,5 +24,8 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: .github/prepare tests
       - run: tests/run lints quick
