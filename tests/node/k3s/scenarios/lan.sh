@@ -40,8 +40,8 @@ the_advice_ends_both() {
     kubectl server cordon worker >/dev/null
     kubectl server --namespace kube-system delete pod --selector k8s-app=kube-dns >/dev/null
 
-    within 600 prints 'resolved warning k3s node_not_ready' messages server
-    within 600 prints 'resolved warning k3s cluster_dns' messages server
+    within 600 prints 'resolved warning node node_not_ready' messages server
+    within 600 prints 'resolved warning node cluster_dns' messages server
     forget_messages server
     boot spare
 }
