@@ -159,6 +159,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     say!(
         "It has `exit0 = \"fault\"`, because k3s exits with 0 when containerd dies. `systemctl stop` still keeps it stopped."
     );
+    say!("For its runbooks, root keeps copies of k3s's token, node password, configuration and binary.");
     if !has_certificate() {
         credential::explain_how_to_issue(&installation);
     }

@@ -57,9 +57,11 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, print_line: 
     }
 
     let hint = match target {
-        ProbeTarget::Http { .. } | ProbeTarget::Tcp { .. } => {
-            "check the service and the probe's address, which must be on loopback"
-        }
+        ProbeTarget::Http { .. } | ProbeTarget::Tcp { .. } => &format!(
+            "check the service and the probe's address, which must be on loopback. If the service needs a \
+             password, see \"A probe with a password\" in {}",
+            zeta_bft_settings::manual::page_path("repairs.md")
+        ),
         ProbeTarget::Exec { .. } => {
             "check the service and the probe. An agent is not root, reaches only loopback, and cannot see /home, /root \
              or the node's /tmp"

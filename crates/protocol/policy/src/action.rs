@@ -1,12 +1,10 @@
 //! Repair actions, and the approval that each repair step needs.
 
-use crate::encoding::EncodedAction;
 use crate::evidence::{FaultClass, Remedy, closed_set};
 use std::time::Duration;
 
 /// The action of a repair step.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(from = "EncodedAction", into = "EncodedAction")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Kill any hung processes, then start the unit again.
     Restart,

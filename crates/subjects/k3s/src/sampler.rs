@@ -414,7 +414,7 @@ impl K3sSampler {
                 self.dns.reading.as_ref().and_then(|reading| dns_advice::never_answered_notice(reading, has_cilium)),
             );
         }
-        warnings.extend(self.nodes.forbidden_notice());
+        warnings.extend(self.nodes.unwatched_notice());
         warnings.extend(self.credential.absence_warning(sample, self.observer.api_target().node.as_deref()));
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),

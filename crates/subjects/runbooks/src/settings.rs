@@ -175,7 +175,10 @@ fn read_tables(
             return located.refuse(format!("`unedited_for` belongs to the built-in [runbooks.{ROLL_BACK_CONFIG}]"));
         }
 
-        let runbooks = if is_custom {
+        let is_off = table.get(|fragment| &fragment.enabled).is_some_and(|located| !*located.value);
+        let runbooks = if is_off && ENTRIES.iter().any(|entry| is_built_in(entry.name)) {
+            Vec::new()
+        } else if is_custom {
             vec![read_custom_runbook(name, &header, &table, subjects)?]
         } else if name == ROLL_BACK_CONFIG && !has_any_config_table {
             built_in::read(name, &header, &table, k3s_subjects)?
@@ -186,7 +189,7 @@ fn read_tables(
             built_in::read(name, &header, &table, k3s_subjects)?
         };
 
-        if table.get(|fragment| &fragment.enabled).is_some_and(|located| !*located.value) {
+        if is_off {
             continue;
         }
         for settings in runbooks {

@@ -42,8 +42,10 @@ fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
 
 fn request_problem(name: &PersonaId, request: &HumanRequest) -> Problem {
     let severity = if request.paged_ms.is_some() { Severity::Warning } else { Severity::Notice };
-    let next_step =
-        format!("Read its answer with `zeta-bft ticks {name} last`. The quote is a model's, and can be wrong.");
+    let next_step = format!(
+        "Read its answer with `zeta-bft ticks {name} last`. The quote is a model's, and can be wrong. When you have \
+             acted, run `zeta-bft tick {name}`."
+    );
     let problem = Problem::new(Cause::NeedsHuman, severity, format!("{name} asks for a person"), next_step);
     Problem {
         error: Some(request.text.clone()),

@@ -8,7 +8,7 @@ use zeta_bft_runbooks::command::{self, CommandExit, CommandRunError};
 use zeta_bft_untrusted::MAX_LINE;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
-const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's program, also once it was replaced; any other needs ExecPaths= in zeta-bft-agent@.service";
+const SANDBOX_HINT: &str = "If a program was denied: `zeta-bft apply --restart-all` allows the probe's own, and any other needs ExecPaths= in zeta-bft-agent@.service";
 
 /// Runs the probe command. The probe passes on exit status 0. If `require_root_owned` is set, refuses a program that a
 /// user other than root can replace.

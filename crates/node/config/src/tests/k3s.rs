@@ -177,6 +177,8 @@ fn invalid_k3s_settings_are_rejected_with_line_and_column() {
         ("grace = \"25h\"", "15:9: "),
         ("failed_looks = 0", "15:16: failed_looks = 0 must be from 1 to 100"),
         ("window = \"night\"", "15:10: invalid window `night`"),
+        ("ignored_faults = [\"node_not_ready\"]", "list the Nodes in `ignored_nodes`"),
+        ("ignored_nodes = [\"spot-*\", \"a, b\"]", "invalid Node `a, b`"),
         ("ignored_faults = [\"ping-fail\"]", "15:19: no built-in rule is named `ping-fail`"),
         ("ignored_faults = [\"disk-full\"]", "`disk-full` cannot be ignored"),
         ("pod_namespaces = [\"../secrets\"]", "15:18: invalid namespace `../secrets`"),

@@ -15,9 +15,11 @@ use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 use zeta_bft_settings::platform::current_platform;
 
 const WARN_AFTER: Duration = Duration::from_mins(5);
-/// The time between two lists while every Node is Ready, or listing is forbidden.
+/// The time between two lists while every Node is Ready, or listing keeps failing.
 const QUIET_INTERVAL: Duration = Duration::from_mins(2);
 const FAILING_INTERVAL: Duration = Duration::from_secs(20);
+/// How many lists in a row must fail for a notice. k3s takes a moment to grant a new right.
+const LASTING_FAILURES: u32 = 4;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -83,6 +85,7 @@ impl ListedNode {
 pub(crate) struct NodeWatch {
     running_list: JoinSet<Result<Vec<ListedNode>, PodReadError>>,
     next_list_at: Timestamp,
+    failures_in_a_row: u32,
     /// The Nodes that were not Ready in the latest list, and when that arrived, in Unix seconds.
     latest: Option<(u64, Result<Vec<ListedNode>, PodReadError>)>,
 }
@@ -91,7 +94,8 @@ impl NodeWatch {
     /// Takes the result of the last list, and starts another if that is due.
     pub(crate) fn poll(&mut self, sample: &Sample, target: ApiTarget) {
         if let Some(Ok(result)) = self.running_list.try_join_next() {
-            let is_quiet = matches!(result.as_deref(), Ok([]) | Err(PodReadError::Forbidden));
+            self.failures_in_a_row = if result.is_ok() { 0 } else { self.failures_in_a_row + 1 };
+            let is_quiet = matches!(result.as_deref(), Ok([])) || self.failures_in_a_row >= LASTING_FAILURES;
             self.next_list_at = sample.at + if is_quiet { QUIET_INTERVAL } else { FAILING_INTERVAL };
             self.latest = Some((sample.unix, result));
         }
@@ -130,14 +134,20 @@ impl NodeWatch {
         Some(checked)
     }
 
-    /// Says that the other Nodes are not watched, if the credential may not list them.
-    pub(crate) fn forbidden_notice(&self) -> Option<Warning> {
-        let Some((_, Err(PodReadError::Forbidden))) = self.latest else { return None };
+    /// Says that the other Nodes are not watched, if listing them keeps failing.
+    pub(crate) fn unwatched_notice(&self) -> Option<Warning> {
+        let (_, result) = self.latest.as_ref().filter(|_| self.failures_in_a_row >= LASTING_FAILURES)?;
 
-        let text = "the other Nodes are not watched: the agents' credential has no right to list them";
-        let grant =
-            if current_platform().is_nixos() { "set zeta.bft.k3s.giveRights" } else { "run `zeta-bft guard k3s`" };
-        let next_step = format!("To grant it, {grant} on a server. To do without, set ignored_nodes = [\"*\"].");
+        let (reason, step) = match result.as_ref().err()? {
+            PodReadError::Forbidden => {
+                let is_nixos = current_platform().is_nixos();
+                let grant = if is_nixos { "set zeta.bft.k3s.giveRights" } else { "run `zeta-bft guard k3s`" };
+                ("the agents' credential has no right to list them".into(), format!("To grant it, {grant} on a server"))
+            }
+            other => (other.to_string(), "Check that `kubectl get nodes` answers".to_owned()),
+        };
+        let text = format!("the other Nodes are not watched: {reason}");
+        let next_step = format!("{step}. To do without, set ignored_nodes = [\"*\"].");
         Some(Warning { page: false, ..warning::paging("nodes", text, next_step) })
     }
 }
@@ -211,11 +221,18 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_right_is_a_notice_and_a_failed_list_resolves_nothing() {
-        let failed = |error| NodeWatch { latest: Some((NOW, Err(error))), ..NodeWatch::default() };
+    fn a_list_that_keeps_failing_is_a_notice_and_resolves_nothing() {
+        let failed = |error, failures_in_a_row| NodeWatch {
+            latest: Some((NOW, Err(error))),
+            failures_in_a_row,
+            ..NodeWatch::default()
+        };
 
-        assert!(!failed(PodReadError::Forbidden).forbidden_notice().unwrap().page);
-        assert_eq!(failed(PodReadError::Unreachable).forbidden_notice(), None);
-        assert_eq!(failed(PodReadError::Unreachable).warnings(None, &[], |_| false), None);
+        for (error, words) in [(PodReadError::Forbidden, "no right"), (PodReadError::Unreachable, "does not answer")] {
+            assert_eq!(failed(error.clone(), 3).unwatched_notice(), None);
+            let notice = failed(error, 4).unwatched_notice().unwrap();
+            assert!(!notice.page && notice.text.to_string().contains(words), "{notice:?}");
+        }
+        assert_eq!(failed(PodReadError::Unreachable, 1).warnings(None, &[], |_| false), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the k3s-only keys of `[subjects.NAME]` in `node.toml`, and turns them into a [`K3sConfig`].
 
 use super::config::{ALL_NAMESPACES, DEFAULT_FAILED_SAMPLES, DEFAULT_GRACE, K3sConfig};
-use super::pods::{IgnoredWorkload, PodSettings, is_valid_namespace_name};
+use super::pods::{IgnoredWorkload, PodSettings, is_object_name, is_valid_namespace_name};
 use super::rules::parse::{self, BuiltInName, FaultFragment};
 use super::rules::{CLUSTER_DNS_RULE, Rule, UPSTREAM_DNS_RULE};
 use super::schedule::{MaintenanceWindow, RestartTurn, SECONDS_PER_DAY};
@@ -132,7 +132,10 @@ pub fn parse_config(
             Some(list) => parse_rules(list)?,
             None => Vec::new(),
         },
-        ignored_nodes: keys.get(|keys| keys.ignored_nodes).map(|key| key.value.clone()).unwrap_or_default(),
+        ignored_nodes: match keys.get(|keys| keys.ignored_nodes) {
+            Some(key) => parse_each(key, parse_node_pattern)?,
+            None => Vec::new(),
+        },
         ignored: match keys.last_list(|keys| keys.ignored_faults.as_ref()) {
             Some(list) => parse_ignored_rules(list)?,
             None => Vec::new(),
@@ -168,6 +171,13 @@ pub fn parse_pod_settings(keys: &MergedTable<K3sKeys<'_>>) -> Result<PodSettings
         quotes_logs: enabled_pod_logs.is_some(),
         warns_of_sandboxes: keys.get(|keys| keys.sandbox_warning).is_none_or(|key| *key.value),
     })
+}
+
+fn parse_node_pattern(text: &str, place: &SourceLocation) -> Result<String, ConfigError> {
+    if !is_object_name(&text.replace(['*', '?'], "a")) {
+        return place.refuse(format!("invalid Node `{text}`: write its name as `kubectl get nodes` shows it"));
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_ignored_workload(text: &str, place: &SourceLocation) -> Result<IgnoredWorkload, ConfigError> {
@@ -258,6 +268,8 @@ fn parse_ignored_rules(list: LocatedList<'_, Spanned<String>>) -> Result<Vec<Str
         match built_in.iter().find(|rule| rule.name == *value) {
             Some(rule) if rule.is_ignorable => Ok(value.clone()),
             Some(_) => place.refuse(format!("rule `{value}` cannot be ignored: it prevents a harmful repair")),
+            // The rule of nearly the same name is about this machine's own Node.
+            None if value == "node_not_ready" => place.refuse(format!("{unknown}: list the Nodes in `ignored_nodes`")),
             None => match closest_candidate(value, built_in.iter().map(|rule| rule.name.as_str())) {
                 Some(name) => place.refuse_with_remark(unknown, unknown_word_hint(name, &[name])),
                 None => place.refuse(unknown),

@@ -44,6 +44,7 @@ pub(super) struct KubernetesEvent {
     message: String,
     first_timestamp: UnixSeconds,
     last_timestamp: UnixSeconds,
+    count: u64,
     series: Option<EventSeries>,
 }
 
@@ -52,6 +53,7 @@ pub(super) struct KubernetesEvent {
 #[serde(default, rename_all = "camelCase")]
 struct EventSeries {
     last_observed_time: UnixSeconds,
+    count: u64,
 }
 
 #[derive(Default, Deserialize)]

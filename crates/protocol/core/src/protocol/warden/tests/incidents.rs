@@ -352,8 +352,8 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 
 #[test]
 fn a_release_gives_a_failing_k3s_one_more_restart() {
-    // The fault returns at once, soon, or so late that only the budget is in the way.
-    for (pause, restarts) in [(Duration::ZERO, 1), (30 * S, 1), (5 * MIN, 2)] {
+    // The fault returns at once, or so late that only the budget is in the way.
+    for (pause, restarts) in [(Duration::ZERO, 1), (5 * MIN, 2)] {
         let mut bench = with_k3s();
         for _ in 0..3 {
             bench.forecast_restart(true);

@@ -24,6 +24,7 @@ struct Recurrence {
     last_at: u64,
     /// It is over unless it recurs before this time.
     expires_at: u64,
+    count: u64,
     message: Option<String>,
 }
 
@@ -47,16 +48,19 @@ impl RecurringEvents {
             since: event.first_occurred_at(),
             last_at,
             expires_at: last_at + if event.series.is_some() { SERIES_EXPIRY } else { FAILURE_EXPIRY },
+            count: event.series.as_ref().map_or(event.count, |series| series.count).max(1),
             message: is_quoted.then(|| untrusted::safe_line_with_end(event.text())),
         };
 
         let key = (Workload::for_controller(namespace, &object.kind, &object.name), event.reason.clone());
-        let known = self.0.entry(key).or_insert_with(|| listed.clone());
+        let known = self.0.entry(key).or_insert_with(|| Recurrence { count: 0, ..listed.clone() });
         let since = known.since.min(listed.since);
+        let count = known.count.saturating_add(listed.count);
         if listed.last_at > known.last_at {
             *known = listed;
         }
         known.since = since;
+        known.count = count;
     }
 }
 
@@ -72,8 +76,10 @@ impl RecurringWatch {
     pub(super) fn update(&mut self, mut listed: RecurringEvents, now: u64) {
         listed.0.retain(|_, recurrence| now < recurrence.expires_at);
         for (key, recurrence) in &mut listed.0 {
-            recurrence.since =
-                self.current.0.get(key).map_or(recurrence.since.max(self.listed_at), |known| known.since);
+            // Few occurrences cannot have covered a long time without a break.
+            let longest_run = (recurrence.count - 1).saturating_mul(recurrence.expires_at - recurrence.last_at);
+            let since = recurrence.since.max(self.listed_at).max(recurrence.last_at.saturating_sub(longest_run));
+            recurrence.since = self.current.0.get(key).map_or(since, |known| known.since);
         }
 
         self.current = listed;

@@ -265,3 +265,20 @@ fn an_event_of_another_object_warns_once_it_has_recurred_for_half_an_hour_withou
         assert!(recurring_changes("Pod", &[0, 10, 20, 30, 40], is_one_event).is_empty());
     }
 }
+
+#[test]
+fn a_new_agent_does_not_take_two_distant_events_for_a_lasting_fault() {
+    for (count, warnings) in [(2, 0), (9, 1)] {
+        let mut event = event(&controller("Certificate", "web"), "Failed", "", 0..=40 * 60);
+        event.metadata.namespace = "shop".to_owned();
+        event.count = count;
+        let mut listed = RecurringEvents::default();
+        listed.add(&event);
+
+        let mut watch = RecurringWatch::default();
+        watch.update(listed, START + 41 * 60);
+        let mut report = PodReport::default();
+        watch.add_to_report(&mut report);
+        assert_eq!(report.recurring.len(), warnings, "{count}");
+    }
+}
