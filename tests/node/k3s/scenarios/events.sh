@@ -60,7 +60,7 @@ a_quota_and_a_volume_are_quoted() {
 # The Event is constructed. It is dated ahead, because its creation time counts as its first time.
 a_recurring_event_of_another_object_pages() {
     put server /root/event.yaml <<END
-{apiVersion: v1, kind: Event, metadata: {name: tls.1, namespace: shop}, type: Warning, reason: Failed, message: marker-4712,
+{apiVersion: v1, kind: Event, metadata: {name: tls.1, namespace: shop}, type: Warning, reason: Failed, count: 9, message: marker-4712,
  involvedObject: {kind: Certificate, namespace: shop, name: tls},
  firstTimestamp: "$(date --utc +%FT%TZ)", lastTimestamp: "$(date --utc --date '35 min' +%FT%TZ)"}
 END
