@@ -355,6 +355,11 @@ fn a_node_without_personas_of_the_previous_release_keeps_its_subjects_and_its_al
     let compiled = node.file("/var/lib/zeta-bft-config/root-policy.json");
     node.ask(&["rm", "/var/lib/zeta-bft-config/root-policy.json"]);
 
+    // With the changelog's step against the default runbooks, the policy must stay the same.
+    node.sh("mkdir -p /etc/zeta-bft/conf.d && printf '[runbooks.%s]\\nenabled = false\\n' restore-token restore-node-password \
+             reset-certificate-cache clear-cni-cache >/etc/zeta-bft/conf.d/off.toml")
+        .expect_ok();
+
     // k3s's program is not recorded, so its unit stays disabled.
     node.sh("set -e; rm /etc/crash; touch /etc/pager-up; systemctl enable --now web db crasher; systemctl start zeta-bft.target")
         .expect_ok();

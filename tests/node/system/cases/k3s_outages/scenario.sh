@@ -41,10 +41,10 @@ the_credential_reads_only_health_and_nodes() {
 
     [[ $(http_status ping) == 200 ]]
     await has_text explain 'well (UP)'
-    for path in livez readyz livez/ping readyz/etcd "api/v1/nodes/$HOSTNAME"; do
+    for path in livez readyz livez/ping readyz/etcd api/v1/nodes "api/v1/nodes/$HOSTNAME"; do
         [[ $(http_status "$path" "${credential[@]}") == 200 && $(http_status "$path") == 401 ]]
     done
-    for path in api/v1/secrets api/v1/nodes api/v1/services api/v1/namespaces/kube-system metrics logs; do
+    for path in api/v1/secrets api/v1/pods api/v1/services api/v1/namespaces/kube-system metrics logs; do
         [[ $(http_status $path "${credential[@]}") == 403 ]]
     done
 }
