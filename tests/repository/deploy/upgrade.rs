@@ -16,6 +16,8 @@ const SYSTEMCTL: &str = r#"#!/bin/sh
 for last; do :; done
 case "$*" in
 *is-active*) [ "$(cat "$NODE/units/$last" 2>/dev/null)" = active ] ;;
+*ExecMainStatus*) cat "$NODE/exit-status/$last" 2>/dev/null ;;
+start\ *) echo "$last" >>"$NODE/started" ;;
 *list-units*)
     states=${*#*--state=}
     cd "$NODE/units"
@@ -306,4 +308,16 @@ fn no_daemon_is_restarted_into_an_invalid_configuration() {
     let output = node.upgrade();
     assert!(output.status.success() && text(&output.stderr).contains("no daemon was restarted"), "{output:?}");
     assert_eq!(node.restarted(), [""; 0]);
+}
+
+#[test]
+fn an_evidence_service_that_had_no_work_is_started_but_a_stopped_one_is_not() {
+    for (exit_status, started) in [("77", "zeta-bft-checks.service\n"), ("0", "")] {
+        let node = Node::new();
+        node.write("exit-status/zeta-bft-checks.service", exit_status);
+        node.write("started", "");
+
+        assert!(node.upgrade().status.success());
+        assert_eq!(std::fs::read_to_string(node.path().join("started")).unwrap(), started);
+    }
 }
