@@ -21,7 +21,6 @@ use zeta_bft_k3s::settings::rules::CLUSTER_DNS_RULE;
 use zeta_bft_k3s::{ApiCredential, NodeRole};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
-use zeta_bft_runbooks::settings::missing_safe_entries;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_setup::guard::{self, K3sInstallation};
@@ -263,7 +262,7 @@ fn write_ip_allow_drop_in(path: &Path, addresses: &str, dry_run: bool) -> Result
 
 /// Writes a table for each safe runbook that has none. Returns whether the configuration changed.
 fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
-    let missing = missing_safe_entries(&settings.runbooks);
+    let missing = settings.recommended_runbooks.iter();
     let tables: Vec<_> = missing.map(|entry| format!("# {}\n[runbooks.{}]\n", entry.description, entry.name)).collect();
     let text = tables.join("\n");
     let file = paths.conf_d().join("k3s-runbooks.toml");

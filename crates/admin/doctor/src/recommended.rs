@@ -2,7 +2,6 @@
 
 use super::finding::{CheckGroup, ReportSection};
 use zeta_bft_config::Settings;
-use zeta_bft_runbooks::settings::missing_safe_entries;
 use zeta_bft_settings::platform::Platform;
 
 /// One note for each recommended setting that is off, or `None` if all are on.
@@ -26,7 +25,7 @@ impl RecommendationChecker<'_> {
     /// Adds a note if k3s is guarded without all the safe runbooks.
     fn check_safe_runbooks(&mut self) {
         let Some(name) = self.settings.k3s.keys().next() else { return };
-        let missing: Vec<_> = missing_safe_entries(&self.settings.runbooks).map(|entry| entry.name).collect();
+        let missing: Vec<_> = self.settings.recommended_runbooks.iter().map(|entry| entry.name).collect();
         if missing.is_empty() {
             return;
         }

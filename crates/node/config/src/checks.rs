@@ -84,7 +84,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
     }));
     // Under `up`, no root service can run the built-in runbooks.
     let default_subject = if paths.dir().is_none() { guarded.first() } else { None };
-    let NodeRunbooks { enabled: runbooks, copying: copying_runbooks } =
+    let NodeRunbooks { enabled: runbooks, copying: copying_runbooks, recommended: recommended_runbooks } =
         read_runbooks(&inputs.subtable(|file| Some(&file.runbooks)), &subjects, &guarded, default_subject)?;
 
     let mut settings = Settings {
@@ -109,6 +109,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         probes,
         runbooks,
         copying_runbooks,
+        recommended_runbooks,
         page,
         node_watch: NodeWarningSettings::from_inputs(inputs, paths)?,
         diagnosis,

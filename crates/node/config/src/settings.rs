@@ -20,6 +20,7 @@ use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_policy::never::AllowedDirectories;
 use zeta_bft_posts::settings::PostsConfig;
+use zeta_bft_runbooks::catalogue::CatalogueEntry;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
 pub use zeta_bft_paging::settings::CommandSettings;
@@ -51,6 +52,8 @@ pub struct Settings {
     pub runbooks: Vec<RunbookSettings>,
     /// The runbooks whose copies are saved, whether or not they are on.
     pub copying_runbooks: Vec<RunbookSettings>,
+    /// The built-in runbooks that `guard k3s --safe-runbooks` would turn on.
+    pub recommended_runbooks: Vec<&'static CatalogueEntry>,
     pub page: PageSettings,
     pub node_watch: NodeWarningSettings,
     /// `None` if the configuration has no `[diagnosis]` table.

@@ -60,6 +60,8 @@ pub struct NodeRunbooks {
     /// One runbook for each copy that is saved. A rollback is among them while it is off, so that it can be turned on
     /// after a fault.
     pub copying: Vec<RunbookSettings>,
+    /// The built-in runbooks that are safe on any node, and are off although no table turns them off.
+    pub recommended: Vec<&'static CatalogueEntry>,
 }
 
 /// The facts about a k3s subject that the built-in runbooks need.
@@ -100,12 +102,6 @@ enum UserWord {
     Persona,
 }
 
-/// The catalogue's entries that are safe on any node, and are not among the `configured` runbooks.
-pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Item = &'static CatalogueEntry> {
-    let is_configured = |name: &str| configured.iter().any(|settings| settings.runbook.name == name);
-    ENTRIES.iter().filter(move |entry| entry.is_safe_anywhere && !is_configured(entry.name))
-}
-
 /// Reads all runbooks. `default_subject` also gets each default runbook that no table names, while the limit allows.
 pub fn read_runbooks(
     tables: &MergedTable<&BTreeMap<Spanned<String>, RunbookFragment>>,
@@ -119,7 +115,7 @@ pub fn read_runbooks(
     let unnamed = ENTRIES.iter().filter(|entry| named.iter().all(|(name, _)| *name != entry.name));
     let mut unused = Vec::new();
     if let Some(k3s) = default_subject {
-        for entry in unnamed {
+        for entry in unnamed.clone() {
             let settings = built_in::entry_settings(entry, &tables.subtable(|_| None), k3s)?;
             if entry.is_default && enabled.len() < MAX_RUNBOOKS {
                 enabled.insert(entry.name.to_owned(), RunbookSettings { is_default: true, ..settings });
@@ -129,9 +125,10 @@ pub fn read_runbooks(
         }
     }
 
+    let recommended = unnamed.filter(|entry| entry.is_safe_anywhere && !enabled.contains_key(entry.name)).collect();
     let enabled: Vec<_> = enabled.into_values().collect();
     let copying = one_for_each_copy(enabled.iter().chain(&unused));
-    Ok(NodeRunbooks { enabled, copying })
+    Ok(NodeRunbooks { enabled, copying, recommended })
 }
 
 /// The first of `runbooks` that saves each copy of each subject.

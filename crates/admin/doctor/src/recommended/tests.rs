@@ -3,6 +3,7 @@ use crate::finding::DoctorReport;
 use zeta_bft_config::{default_node_toml, parse};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_runbooks::catalogue::ENTRIES;
 
 const K3S: &str = "[subjects.k3s]\nkind = 'k3s'\ncredential = { token = '/etc/token' }\n";
 
@@ -23,6 +24,12 @@ fn report(text: &str, platform: Platform) -> DoctorReport {
 fn notes(text: &str) -> Vec<String> {
     let findings = report(text, Platform::Plain).findings;
     findings.iter().map(|note| format!("{} {}", note.id, note.subject)).collect()
+}
+
+/// A table with this body for each safe runbook.
+fn safe_tables(body: &str) -> String {
+    let safe = ENTRIES.iter().filter(|entry| entry.is_safe_anywhere);
+    safe.map(|entry| format!("[runbooks.{}]\n{body}\n", entry.name)).collect::<Vec<_>>().concat()
 }
 
 /// The first backquoted text of each note's advice.
@@ -50,9 +57,12 @@ fn the_advised_lines_end_the_notes() {
     let [command, pod_logs] = &lines_to_add(Platform::Plain)[..] else { panic!() };
     assert_eq!(command, "zeta-bft guard k3s --safe-runbooks");
 
-    let runbooks: Vec<_> = missing_safe_entries(&[]).map(|entry| format!("[runbooks.{}]\n", entry.name)).collect();
+    assert_eq!(notes(&format!("{}{pod_logs}\n{}", bare_file(), safe_tables(""))), [""; 0]);
+}
 
-    assert_eq!(notes(&format!("{}{pod_logs}\n{}", bare_file(), runbooks.concat())), [""; 0]);
+#[test]
+fn a_runbook_that_the_operator_turned_off_is_not_recommended() {
+    assert_eq!(notes(&format!("{}{}", bare_file(), safe_tables("enabled = false"))), ["pod-logs-off k3s"]);
 }
 
 #[test]
