@@ -36,7 +36,7 @@ impl StepProblem {
 pub(super) fn find_problems(settings: &Settings) -> Vec<StepProblem> {
     let problems = steps_with_own_units(&settings.policy).filter_map(|(name, number, rung)| {
         let problem = check_step(settings, settings.policy.subject(name)?, &rung.action, PERSONA_HINT).err()?;
-        Some(problem.with_step_name(&format!("rung {number} of {name}")))
+        Some(problem.with_step_name(&format!("step {} of {name}", number + 1)))
     });
     // A runbook that the file does not name cannot make it invalid.
     let named = settings.runbooks.iter().filter(|runbook| !runbook.is_default);

@@ -32,9 +32,12 @@ fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_m
     wait_until("the command has it", || {
         node.read("pages").lines().count() == 1 && !node.read(SPOOL).contains("\"command\"")
     });
-    wait_until("status lists it", || node.run(&["status"]).text.contains("undelivered to the webhook"));
+    wait_until("status lists it", || node.run(&["status"]).text.contains("undelivered to the destination webhook"));
     let status = node.run(&["status"]).text;
-    assert!(status.contains("1 page is undelivered to the webhook") && status.contains("HTTP 503"), "{status}");
+    assert!(
+        status.contains("1 page is undelivered to the destination webhook") && status.contains("HTTP 503"),
+        "{status}"
+    );
     // Hold otto, so that restarted wardens do not raise the page again.
     node.ask(&["hold", "otto", "--reason", "test"]);
     let old = node.kill(&["warden"]);

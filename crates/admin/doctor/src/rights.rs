@@ -329,7 +329,7 @@ pub fn check_files(
     for (subject, policy) in &settings.policy.subjects {
         for (number, rung) in policy.ladder.iter().enumerate() {
             if let Action::Run { argv, .. } = &rung.action {
-                commands.push((format!("rung {number} of {subject}"), &argv[..]));
+                commands.push((format!("step {} of {subject}", number + 1), &argv[..]));
             }
         }
     }

@@ -111,9 +111,9 @@ fn the_executor_accepts_only_the_wardens_requests_for_the_voted_invocation(
         assert!(!reply.out.contains("done"), "{line}: {reply}");
     }
     // The executor must refuse subjects and repair steps that are not in root's configuration.
-    untouched(&node, &order(&node, "nobody", 0, &run("worker")), "no rung 0 of nobody");
-    untouched(&node, &order(&node, "worker", 9, &run("worker")), "no rung 9 of worker");
-    untouched(&node, &order(&node, "dbus", 0, &run("dbus")), "no rung 0 of dbus");
+    untouched(&node, &order(&node, "nobody", 0, &run("worker")), "no step 1 of nobody");
+    untouched(&node, &order(&node, "worker", 9, &run("worker")), "no step 10 of worker");
+    untouched(&node, &order(&node, "dbus", 0, &run("dbus")), "no step 1 of dbus");
     // The executor must refuse a request for another invocation or boot than the current one.
     untouched(&node, &order(&node, "worker", 0, UNKNOWN_ID), "has restarted");
     untouched(&node, &with_time(&worker.replace(&boot(&node), UNKNOWN_ID), clock::now()), "has restarted");

@@ -340,7 +340,7 @@ fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static S
     node.await_until("a copy", || as_lior("test -e .zeta-bft-rollback/lior/manifest.json").ok());
     let checked = node.sh("zeta-bft check-config 2>&1");
     assert!(
-        checked.ok() && checked.out.contains("rung 2 of otto") && !checked.out.contains("rung 2 of lior"),
+        checked.ok() && checked.out.contains("step 3 of otto") && !checked.out.contains("step 3 of lior"),
         "{}",
         checked.out
     );
@@ -386,6 +386,6 @@ fn a_persona_step_has_only_the_personas_rights(stage: &'static Stage) -> Result<
     let checked = node.sh("zeta-bft check-config 2>&1");
     let about_lior: Vec<_> = checked.out.lines().filter(|line| line.contains(" of lior")).collect();
     assert!(!checked.ok() && about_lior.len() == 1, "{}", checked.out);
-    assert!(about_lior[0].starts_with("error: rung 3 of lior would be refused"), "{}", checked.out);
+    assert!(about_lior[0].starts_with("error: step 4 of lior would be refused"), "{}", checked.out);
     Ok(())
 }

@@ -23,7 +23,7 @@ fn backlog_problem(backlog: &PageBacklog, next_step: &str) -> Problem {
     let pages = if *count == 1 { "page is" } else { "pages are" };
     let text = match destination.as_str() {
         "heartbeat" => "the heartbeat cannot be delivered".to_owned(),
-        _ => format!("{count} {pages} undelivered to the {destination}; the oldest is {cause} ({subject})"),
+        _ => format!("{count} {pages} undelivered to the destination {destination}; the oldest is {cause} ({subject})"),
     };
     let problem = Problem::new(Cause::PagesUndelivered, Severity::Error, text, next_step);
     Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.with_start(parse_unix_ms(since)) }

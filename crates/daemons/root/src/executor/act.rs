@@ -81,7 +81,8 @@ fn find_allowed_step<'a>(
     subject_name: &SubjectName,
     step_index: usize,
 ) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
-    let unknown = || BackendError::Untouched(format!("the configuration has no rung {step_index} of {subject_name}"));
+    let name = format!("step {} of {subject_name}", step_index.saturating_add(1));
+    let unknown = || BackendError::Untouched(format!("the configuration has no {name}"));
     let subject = policy.subject(subject_name).ok_or_else(unknown)?;
     let rung = subject.ladder.get(step_index).ok_or_else(unknown)?;
 
@@ -89,7 +90,7 @@ fn find_allowed_step<'a>(
     // later, in the step's own systemd unit.
     if let Some(argv) = &rung.action.command() {
         never::check_command(argv, rung.consent == Consent::QuorumAndOperator)
-            .map_err(|why| BackendError::Untouched(format!("rung {step_index} of {subject_name}: {why}")))?;
+            .map_err(|why| BackendError::Untouched(format!("{name}: {why}")))?;
     }
     Ok((subject, rung))
 }
