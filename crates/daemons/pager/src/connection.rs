@@ -29,12 +29,14 @@ impl Contact {
 }
 
 /// Asks the warden for a new survey. Returns why it cannot repair anything now, if it cannot.
+///
+/// It also waits for a warden that has sent no survey yet, as just after a restart of either daemon.
 pub(crate) async fn find_obstacle(
     mut contact: watch::Receiver<Contact>,
     to_warden: mpsc::UnboundedSender<PagerMessage>,
 ) -> Option<String> {
     let asked_at = clock::now();
-    if contact.borrow().is_heard(asked_at) && to_warden.send(PagerMessage::SurveyWanted).is_ok() {
+    if to_warden.send(PagerMessage::SurveyWanted).is_ok() {
         let answer = contact.wait_for(|contact| contact.surveyed_at.is_some_and(|at| at >= asked_at));
         if let Ok(Ok(contact)) = tokio::time::timeout(SILENCE_LIMIT, answer).await {
             return contact.unavailable_reason.clone();
@@ -52,9 +54,11 @@ pub(crate) async fn run(
 ) {
     let mut has_crashed = false;
     loop {
-        if let Ok(link) = Link::connect(&paths).await {
-            // These were meant for the previous warden.
-            while outbox.try_recv().is_ok() {}
+        let connected = Link::connect(&paths).await;
+        // These were meant for the previous warden.
+        while outbox.try_recv().is_ok() {}
+
+        if let Ok(link) = connected {
             contact.send_replace(Contact { returned_at: has_crashed.then(clock::now), ..Contact::default() });
 
             let ended = exchange(link, &contact, &events, &mut outbox).await;
@@ -92,5 +96,22 @@ async fn exchange(
             WardenMessage::Hello(_) | WardenMessage::Order(..) => {}
         }
         let _ = events.send(Event::FromWarden(message));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pager_that_has_just_started_waits_for_the_first_survey() {
+        let (contact, watched) = watch::channel(Contact::default());
+        let (to_warden, mut outbox) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            outbox.recv().await.unwrap();
+            contact.send_modify(|contact| contact.surveyed_at = Some(clock::now()));
+        });
+
+        assert_eq!(find_obstacle(watched, to_warden).await, None);
     }
 }
