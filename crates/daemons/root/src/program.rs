@@ -183,7 +183,7 @@ pub(crate) fn run_step(store: &PolicyStore, instance: &str, persona_only: bool) 
         || step::find_step_by_instance(&policy, instance)
             .is_some_and(|(_, step)| PersonaStep::from_action(&step.action).is_some());
     if persona_only && !is_persona_step {
-        return Err(format!("the step `{instance}` does not run as a persona").into());
+        return Err(format!("the step of the unit instance `{instance}` does not run as a persona").into());
     }
 
     let result = match task {

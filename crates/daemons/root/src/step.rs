@@ -29,10 +29,10 @@ const MAX_QUOTED_BYTES: usize = 3072;
 /// Why a repair step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RungError {
-    #[error("the configuration has no step `{0}`")]
+    #[error("the configuration has no step for the unit instance `{0}`")]
     Unknown(String),
     /// The step is on the list of forbidden actions.
-    #[error("refusing to run the step `{rung}`: {why}")]
+    #[error("refusing to run the step of the unit instance `{rung}`: {why}")]
     Refused { rung: String, why: ForbiddenStep },
     #[error("the command is empty")]
     NoCommand,

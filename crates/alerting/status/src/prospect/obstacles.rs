@@ -151,7 +151,7 @@ fn restraint_prospect(context: SubjectContext<'_>, restraint: &Restraint, exit: 
             ),
         ),
         Restraint::SlowStart { until } => {
-            delayed_restart_prospect(context, "its probe has not passed since it started", *until)
+            delayed_restart_prospect(context, "no probe is known to have passed since it started", *until)
         }
         Restraint::DeadOrBusy { until } => {
             delayed_restart_prospect(context, "its probe fails while its process runs", *until)

@@ -27,7 +27,7 @@ pub enum ProposalDenial {
     Unpublished,
     #[error("a voter has no session")]
     NoSession,
-    #[error("step {} cannot run in this way", .0.0)]
+    #[error("rung {} cannot run in this way", .0.0)]
     NoSuchStep(Rung),
     #[error("there is no such runbook")]
     NoSuchRunbook,
