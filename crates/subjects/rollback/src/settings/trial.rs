@@ -314,6 +314,7 @@ impl SettingsTracker {
     fn suspect_own_changes(&self, state: &mut SettingsState, tick: &ObservedTick) {
         let tools_fail = matches!(tick.result, SettingsEvidence::Good | SettingsEvidence::NoWork);
         let suspicion = if tools_fail { Suspicion::FailedTools } else { Suspicion::FailedTicks };
+        let failed_restore = state.restore.as_ref().filter(|restore| restore.attempt().has_failed());
 
         for watched in tick.before.watched.iter().filter(|watched| !watched.file.is_cli_state) {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
@@ -324,7 +325,11 @@ impl SettingsTracker {
                 continue;
             }
 
-            if let Some(diagnosis) = self.diagnose_suspect(watched, tracked, suspicion) {
+            // A rejected file is not put back if the CLI has rewritten the restored one.
+            let was_tried = tracked.was_put_back
+                || failed_restore
+                    .is_some_and(|restore| restore.files.iter().any(|file| file.path == watched.file.path));
+            if let Some(diagnosis) = self.diagnose_suspect(watched, tracked, suspicion, was_tried) {
                 let finding = self.build_finding(watched, tracked, diagnosis);
                 tracked.finding =
                     Some(DamageFinding { fails_ticks: true, suspicion: Some(suspicion), exposes: false, ..finding });
@@ -427,12 +432,13 @@ impl SettingsTracker {
         watched: &WatchedFile,
         tracked: &TrackedFile,
         suspicion: Suspicion,
+        was_tried: bool,
     ) -> Option<FileDiagnosis> {
         let baseline = self.read_baseline(watched)?;
         let content = changed_content(watched, tracked, &baseline)?;
 
         match &watched.role {
-            FileRole::Settings => baseline.diagnose_suspect(&content, suspicion, tracked.was_put_back),
+            FileRole::Settings => baseline.diagnose_suspect(&content, suspicion, was_tried),
             FileRole::Script(script) if suspicion == Suspicion::FailedTools => {
                 Some(script.diagnose_suspect(&baseline.good, &content))
             }

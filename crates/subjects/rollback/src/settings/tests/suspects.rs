@@ -111,6 +111,24 @@ async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_
 }
 
 #[tokio::test]
+async fn the_copy_is_tried_only_once_although_the_cli_makes_its_change_again() {
+    let home = Home::with(TOML, "model = 'good'").await;
+    let migrate = || home.write("model = 'good'\nhas_migrated = true");
+    home.work(migrate).await;
+    assert_eq!(home.lose_network().await, Some(SettingsRemedy::Restorable));
+    home.restore(RepairStep);
+
+    let mut keeper = home.keeper().await;
+    keeper.begin_run().await;
+    migrate();
+    end_tick(keeper, SettingsEvidence::Unrelated).await;
+
+    for _ in 0..5 {
+        assert_eq!(home.lose_network().await, None);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_that_was_undone_is_never_reported_again() {
     for is_edited in [false, true] {
         let home = Home::with(JSON, &with_url("good")).await;
