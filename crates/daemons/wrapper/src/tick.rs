@@ -419,8 +419,7 @@ impl TickPipeline {
 
         self.notes.full_disks = self.disks.full_mounts();
         if private_tmp::is_missing(private_tmp::TMP) {
-            let full_on_node = private_tmp::ask_for_full_mounts(&job.wrapper.paths, private_tmp::TMP).await;
-            self.notes.full_disks.extend(full_on_node.unwrap_or_default());
+            self.notes.full_disks.extend(private_tmp::writable_mount_on_node(private_tmp::TMP));
         }
     }
 
