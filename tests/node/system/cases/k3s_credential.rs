@@ -48,13 +48,13 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
         assert_eq!(kube.get(Client::Probe, "/ping").status, 404);
     };
     opens();
+    assert_eq!(kube.get(Client::Probe, &format!("{CORE}/nodes")).status, 200, "a server lists the Nodes");
     let object: Value = serde_json::from_str(&kube.get(Client::Probe, &node).body).expect("a node as JSON");
     assert_eq!(object["status"]["conditions"][0]["type"], "Ready", "{object}");
 
     let closed = [
         "secrets",
         "pods",
-        "nodes",
         "nodes?watch=true",
         "configmaps",
         "events",

@@ -12,6 +12,8 @@ super::tests! {
 }
 
 const WORKER: &str = "k3s-agent.service";
+/// A real worker has no `k3s.service`, and zeta-bft would advise disabling one.
+const SERVER: &str = "remote-server.service";
 const UNIT: &str =
     "[Install]\nWantedBy=multi-user.target\n[Service]\nRestart=no\nTimeoutStopSec=2s\nExecStart=/opt/k3s agent\n";
 const SNAPSHOTS: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.snapshotter.v1.overlayfs/metadata.db";
@@ -27,13 +29,14 @@ fn worker(stage: &'static Stage) -> Result<Kube, Unavailable> {
     let subject =
         subject(&format!("role = \"agent\"\nexit0 = \"fault\"\n{PAGER}")).replace("grace = \"10s\"", "grace = \"3s\"");
     let config = Config::acting().with(&subject);
-    Kube::with_setup(stage, &config, |kube| {
+    Kube::with_server_unit(stage, &config, SERVER, |kube| {
         std::fs::write(kube.file("/opt/k3s"), include_str!("../../../kit/src/system/kube/worker.sh"))
             .expect("the stand-in");
         std::fs::write(kube.file(&format!("/etc/systemd/system/{WORKER}")), [UNIT, COUNTED].concat())
             .expect("its unit");
         let lines = format!(
             "set -e; chmod +x /opt/k3s; mkdir -p /var/lib/kubelet; mount -t tmpfs -o size=200M tmpfs /var/lib/kubelet
+             cd /etc/systemd/system; mv k3s.service {SERVER}; mv k3s.service.d {SERVER}.d
              systemctl daemon-reload; systemctl enable --now {WORKER}"
         );
         kube.sh(&lines).expect_ok();
@@ -93,7 +96,7 @@ fn a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted
         assert!(shown.out.contains(disk) && shown.out.contains("\"pressure\""), "{shown}");
     }
     let explained = kube.exec(&["zeta-bft", "explain", "k3s"]);
-    assert!(explained.out.contains("Warnings") && explained.out.contains("MemoryPressure=True"), "{explained}");
+    assert!(explained.out.starts_with(disk) && explained.out.contains("MemoryPressure=True"), "{explained}");
     for reading in ["the node's memory has", "the process table has"] {
         assert!(explained.out.contains(reading), "the collector's sandbox hides a file: {explained}");
     }

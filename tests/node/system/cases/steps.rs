@@ -323,7 +323,12 @@ fn a_step_for_one_persona_cannot_write_to_another_home(stage: &'static Stage) ->
 }
 
 fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static Stage) -> Result<(), Unavailable> {
-    let node = Node::healthy_with(stage, &Config::drilling())?;
+    // Only a known CLI gets this ladder by default.
+    let ladder = |persona| {
+        let steps = ["restart", "reset-failed", "rollback", "page"];
+        steps.map(|action| format!("[[personas.{persona}.ladder]]\naction = '{action}'\n")).concat()
+    };
+    let node = Node::healthy_with(stage, &Config::drilling().with(&ladder("lior")).with(&ladder("otto")))?;
     let as_lior = |script: &str| node.exec_as("zeta-lior", &["sh", "-ec", &format!("cd /var/lib/zeta/lior; {script}")]);
     let package = ".bun/install/global/node_modules/fake";
     as_lior(&format!(
@@ -331,7 +336,6 @@ fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static S
          printf '#!/bin/sh\\ndate | tee ticked\\n' >{package}/cli; chmod +x {package}/cli"
     ))
     .expect_ok();
-    // Change only lior's command and tick interval, so that lior keeps the default repair steps from `init`.
     node.sh(
         r#"printf '[personas.lior]\ncommand = ["fake"]\ntick_interval = "300ms"\n' >/etc/zeta-bft/conf.d/60-cli.toml"#,
     )

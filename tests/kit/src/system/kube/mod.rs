@@ -106,12 +106,22 @@ impl Kube {
 
     /// Like [`Kube::with`], but calls `before` ahead of starting the API server.
     pub fn with_setup(stage: &'static Stage, config: &Config, before: impl FnOnce(&Self)) -> Result<Self, Unavailable> {
+        Self::with_server_unit(stage, config, "k3s.service", before)
+    }
+
+    /// Like [`Self::with_setup`], but starts the API server as `unit`. `before` must create any but `k3s.service`.
+    pub fn with_server_unit(
+        stage: &'static Stage,
+        config: &Config,
+        unit: &str,
+        before: impl FnOnce(&Self),
+    ) -> Result<Self, Unavailable> {
         let machine = stage.with_committee_under(&[&layer(&stage.lab)?])?;
         Self::prepare(stage, &machine)?;
         let kube = Self { node: Node::set_up(machine, &config.clone().with_rare_ticks())? };
         kube.executable()?;
         before(&kube);
-        kube.start();
+        kube.start_as(unit);
         kube.await_healthy();
         Ok(kube)
     }
@@ -145,9 +155,14 @@ impl Kube {
     /// rules and issues the agents' credential.
     #[track_caller]
     pub fn start(&self) {
+        self.start_as("k3s.service");
+    }
+
+    #[track_caller]
+    fn start_as(&self, unit: &str) {
         self.ask(&["systemctl", "enable", "--now", "etcd.service"]);
         self.ask(&["systemctl", "start", "kubelet.socket"]);
-        self.start_k3s();
+        self.start_server(unit);
         self.apply(RBAC);
         self.issue_credential(&format!("{TLS}/client-ca"));
     }
@@ -155,7 +170,12 @@ impl Kube {
     /// Starts the API server, and waits until it is ready.
     #[track_caller]
     pub fn start_k3s(&self) {
-        self.ask(&["systemctl", "enable", "--now", "k3s.service"]);
+        self.start_server("k3s.service");
+    }
+
+    #[track_caller]
+    fn start_server(&self, unit: &str) {
+        self.ask(&["systemctl", "enable", "--now", unit]);
         self.await_until("the API server is ready", || self.get(Client::Admin, "/readyz").status == 200);
     }
 
