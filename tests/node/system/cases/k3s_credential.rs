@@ -104,7 +104,7 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
     let everybody = r#"["create"] ["selfsubjectaccessreviews","selfsubjectrulesreviews"]"#;
     let whoami = r#"["create"] ["selfsubjectreviews"]"#;
     let service = r#"["list"] ["services","endpointslices"]"#;
-    assert_eq!(may, [everybody, whoami, r#"["get"] ["nodes"]"#, service].map(str::to_owned).into());
+    assert_eq!(may, [everybody, whoami, r#"["get","list"] ["nodes"]"#, service].map(str::to_owned).into());
     let lists = rules.iter().filter(|rule| rule["verbs"][0] == "list");
     assert_eq!(lists.map(|rule| rule["resourceNames"].to_string()).collect::<Vec<_>>(), [r#"["kubernetes"]"#]);
 
