@@ -88,7 +88,7 @@ pub struct SubjectFacts {
     pub is_held: bool,
     /// The current outage. `None` while the subject is shown to work, is stopped or is held.
     pub outage: Option<Outage>,
-    /// How often it has worked again after a fault, since the warden started.
+    /// How often it has recovered from a fault, since the warden started.
     pub recovery_count: u32,
     /// The last fault of this outage, which stays known while the unit restarts. A working subject can have one too.
     pub fault: Option<Fault>,

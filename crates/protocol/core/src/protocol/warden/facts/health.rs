@@ -25,7 +25,7 @@ pub(in super::super) struct TrackedFacts {
     outage: Option<Outage>,
     /// When a persona that still runs had its first failed tick after a good one, in Unix milliseconds.
     failing_since_ms: Option<u64>,
-    /// Whether it has been down since it last worked.
+    /// Whether it has been down since its last recovery.
     was_down: bool,
     pub(super) recovery_count: u32,
     pub(super) runs: RunHistory,
@@ -111,8 +111,10 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         tracked.was_down |= tracked.health == SubjectHealth::Down;
-        if tracked.health == SubjectHealth::Works {
+        if is_shown_to_work {
             tracked.recovery_count += u32::from(std::mem::take(&mut tracked.was_down));
+        }
+        if tracked.health == SubjectHealth::Works {
             self.expire_setbacks(subject, &mut tracked);
         }
         tracked
