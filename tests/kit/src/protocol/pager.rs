@@ -3,7 +3,8 @@
 //! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the time for a
 //!   reminder: 1, 2, 4 and then 8 hours for a critical page, a day for a warning, or a written `page_interval`.
 //! * **P2** One resolved notice closes all alerts of an outage, and only while the subject works.
-//! * **P3** All pages of one outage give the same start, which is not in the future. A stop can end an outage.
+//! * **P3** All pages of one outage give the same start, which is not in the future. So a clock that is set back to
+//!   before that start takes it along. A stop can end an outage.
 //! * **P4** A page gives the start and the earlier downtime that `history` shows, and only outages with its own cause.
 //!
 //! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.
@@ -46,6 +47,8 @@ pub struct Sent {
     reminders: usize,
     /// Whether its subject has been stopped since.
     was_stopped: bool,
+    /// The earliest time that the wall clock has shown since.
+    earliest_ms: u64,
     at_ms: u64,
     /// The time on a clock that a reboot does not reset, and that nothing sets.
     elapsed: Duration,
@@ -135,6 +138,7 @@ impl Pager {
         for sent in &mut self.open {
             let subject = sent.page.topic.subject.as_ref().and_then(|name| warden.subject(name));
             sent.was_stopped |= subject.is_some_and(|subject| matches!(subject.health, SubjectHealth::Stopped { .. }));
+            sent.earliest_ms = sent.earliest_ms.min(now.unix_ms);
         }
 
         self.outages.observe(now, warden);
@@ -165,6 +169,7 @@ impl Pager {
             calm: CALM,
             reminders: 0,
             was_stopped: false,
+            earliest_ms: now.unix_ms,
             at_ms: now.unix_ms,
             elapsed,
             instance: warden.instance.0,
@@ -273,7 +278,10 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
         return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));
     }
 
-    if !may_have_recovered && !last.was_stopped && new.page.span.since_ms != last.page.span.since_ms {
+    // This is one value, unless the clock has been set back to before the start.
+    let start_ms = last.page.span.since_ms;
+    let valid_starts = start_ms.min(last.earliest_ms)..=start_ms.min(new.at_ms);
+    if !may_have_recovered && !last.was_stopped && !valid_starts.contains(&new.page.span.since_ms) {
         return Err(format!("P3: {:?} has another start than {:?}", new.page, last.page));
     }
     Ok(())
