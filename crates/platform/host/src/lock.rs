@@ -7,6 +7,12 @@ use std::fs::{File, TryLockError};
 pub struct FileLock(File);
 
 impl FileLock {
+    /// Locks `file`, and waits while the lock is taken.
+    pub fn acquire(file: File) -> std::io::Result<Self> {
+        file.lock()?;
+        Ok(Self(file))
+    }
+
     /// Locks `file` without waiting.
     ///
     /// # Errors

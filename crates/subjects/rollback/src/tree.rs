@@ -402,10 +402,8 @@ pub(super) fn remove(path: &Path) -> Result<(), RollbackError> {
 }
 
 /// Creates the private directory `dir` if needed, and waits for its lock.
-pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
-    let lock = open_lock(dir)?;
-    lock.lock().at(dir)?;
-    Ok(lock)
+pub(super) fn lock(dir: &Path) -> Result<FileLock, RollbackError> {
+    FileLock::acquire(open_lock(dir)?).at(dir)
 }
 
 /// Creates the private directory `dir` if needed, and takes its lock. Fails if another process has that.

@@ -9,10 +9,11 @@ use crate::error::{AtPath as _, RollbackError};
 use crate::target::{CliLocation, RollbackTarget};
 use crate::tree::{self, FileTree};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_host::lock::FileLock;
 
 const MANIFEST_VERSION: u32 = 1;
 const MANIFEST: &str = "manifest.json";
@@ -142,7 +143,7 @@ fn slot_dir(store: &Path, is_second_slot: bool) -> PathBuf {
 /// The directory that holds a persona's saved CLI copy, locked against a concurrent save or restore.
 pub(super) struct LockedStore<'a> {
     pub dir: &'a Path,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl<'a> LockedStore<'a> {
