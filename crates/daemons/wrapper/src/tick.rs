@@ -149,7 +149,6 @@ impl TickPipeline {
 
         let overview = brief::fetch_overview(job).await;
         let overview = overview.as_ref();
-        self.add_notices(job);
         let outcome = match self.schedule.decide(job, overview, &mut self.keeper).await? {
             ScheduleDecision::RunNow => self.run_due_job(job, overview).await?,
             // No tick has shown yet whether the CLI works, so run its version probe.
@@ -296,6 +295,7 @@ impl TickPipeline {
         // Read the settings last, because an edit during the checks above is not the persona's.
         let mut outcome = TickOutcome::Refused;
         if self.settings_allow_run(job).await {
+            self.add_notices(job);
             let mut finished = self.run_model(job).await?;
             self.spending.account_for_tick(job, budget, &mut finished).await;
             finished.program_fingerprint = if job.role == TickRole::Own { program } else { None };
