@@ -18,6 +18,7 @@ const UNIT: &str =
     "[Install]\nWantedBy=multi-user.target\n[Service]\nRestart=no\nTimeoutStopSec=2s\nExecStart=/opt/k3s agent\n";
 const SNAPSHOTS: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.snapshotter.v1.overlayfs/metadata.db";
 const DATABASE: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
+const LOG: &str = "/var/lib/rancher/k3s/agent/containerd/containerd.log";
 const PAGER: &str = "[page]\ncommand_resolved = true\n\
     command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $ZETA_BFT_PAGE_TEXT | systemd-cat -t paged\", \"page\"]\n";
 
@@ -187,7 +188,13 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
     }
     let starts = kube.starts(WORKER);
     kube.holds_for(WATCH, "the failed worker is not restarted", || kube.starts(WORKER) == starts);
-    assert_eq!(kube.k3s_repairs(), ["BROKEN restart ok"]);
+    // About once in 150 starts, containerd 1.6 crashes on a nil server before it can print bbolt's panic. Nothing shows
+    // the damage then, so that crash gets a restart.
+    let mut expected = vec!["BROKEN restart ok"];
+    if kube.exec(&["grep", "-qE", r"\(\*Server\)\.\w+\(0x0\b", LOG]).ok() {
+        expected.push("CRASH restart ok");
+    }
+    assert_eq!(kube.k3s_repairs(), expected);
 
     // Move containerd's directory aside, as the page to the operator advises.
     kube.sh(&format!("cd /var/lib/rancher/k3s/agent && mv containerd containerd.damaged && systemctl start {WORKER}"))

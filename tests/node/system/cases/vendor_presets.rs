@@ -119,7 +119,8 @@ fn a_damaged_cli_is_rolled_back(node: &Node) {
     poll("lior is failing", || shows(node.quorum().subject("lior"), "failing", "cli_broken"));
     poll("explain shows the error", || node.exec(&["zeta-bft", "explain", "lior"]).out.contains("Cannot find module"));
     await_all(node, "ok", "tick_ok");
-    node.await_healthy();
+    // This is lior's second outage, so its page stays open for twice the time in between.
+    poll("the page has resolved", || node.quorum().code == 0);
 
     node.ask(&["diff", "-rq", &format!("{MODULES}/@google/gemini-cli"), &package]);
     assert_eq!(node.ask(&["find", PREFIX, "!", "-user", "zeta-lior"]), "");
