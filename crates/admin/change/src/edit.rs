@@ -87,6 +87,11 @@ pub(super) fn configured_value(sources: &[SourceFile], path: &[&str]) -> Option<
 /// Turns the table at `path`, such as `["personas", NAME]`, into comments, so that its settings are not lost. Does
 /// nothing if `source` has no such table.
 pub(super) fn comment_out_table(source: &mut SourceFile, path: &[&str]) -> Result<(), Failure> {
+    remove_table(source, path, |line| format!("# {line}"))
+}
+
+/// Removes the table at `path`, if `source` has it. Each of its lines becomes `replace(line)`.
+pub(super) fn remove_table(source: &mut SourceFile, path: &[&str], replace: fn(&str) -> String) -> Result<(), Failure> {
     let Some((name, tables)) = path.split_last() else { return Ok(()) };
     let mut expected = parse_table(source)?;
     let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());
@@ -106,10 +111,8 @@ pub(super) fn comment_out_table(source: &mut SourceFile, path: &[&str]) -> Resul
     let mut start = 0;
     for line in text.split_inclusive('\n') {
         let end = start + line.len();
-        if spans.iter().any(|span| span.start < end && start < span.end) {
-            edited += "# ";
-        }
-        edited += line;
+        let is_in_table = spans.iter().any(|span| span.start < end && start < span.end);
+        edited += &if is_in_table { replace(line) } else { line.to_owned() };
         start = end;
     }
     replace_text_if_expected(source, edited, expected)

@@ -74,7 +74,8 @@ impl NewSubject {
         Ok(format!("{} {}", if file_index.is_some() { "set the probe of" } else { "add" }, edit::table_header(&table)))
     }
 
-    /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its other keys are kept.
+    /// Appends the probe to `sources[file]`. An earlier probe's other keys are kept. Its lines are deleted, because
+    /// they may hold a password, and every user can read the file.
     fn write_probe(&self, sources: &mut [SourceFile], file_index: usize) -> Result<(), Failure> {
         let table = ["subjects", self.name.as_str(), "probe"];
         let tables = sources.chunks(1).filter_map(|source| configured_value(source, &table)?.as_table().cloned());
@@ -90,7 +91,7 @@ impl NewSubject {
             return Ok(());
         }
 
-        sources.iter_mut().try_for_each(|source| edit::comment_out_table(source, &table))?;
+        sources.iter_mut().try_for_each(|source| edit::remove_table(source, &table, |_| String::new()))?;
         edit::add_table(&mut sources[file_index], &table, &keys)
     }
 
@@ -160,16 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_probe_keeps_the_timings_and_leaves_the_old_probe_as_comments() {
+    fn a_new_probe_keeps_the_timings_and_leaves_nothing_of_an_old_password() {
         let new = "\n[subjects.web.probe]\nhttp = \"http://127.0.0.1/\"\ngrace = \"5m\"\n";
         for old in [
-            "probe = { tcp = \"[::1]:80\", expect = \"x\", grace = \"5m\" } # why\n",
-            "[subjects.web.probe]\nexec = [\n  \"/bin/true\",\n]\ngrace = \"5m\"\n",
+            "probe = { tcp = \"[::1]:80\", send = \"AUTH pw\", grace = \"5m\" } # why\n",
+            "[subjects.web.probe]\nexec = [\n  \"/bin/check\",\n  \"pw\",\n]\ngrace = \"5m\"\n",
             "probe.tcp = \"[::1]:80\"\nprobe.grace = \"5m\"\n",
         ] {
-            let comments: String = old.split_inclusive('\n').flat_map(|line| ["# ", line]).collect();
             let files = edited(["f = 1\n", &format!("{WEB}{old}")], &http());
-            assert_eq!(files, ["f = 1\n".to_owned(), format!("{WEB}{comments}{new}")]);
+            assert_eq!(files, ["f = 1\n".to_owned(), format!("{WEB}{new}")]);
         }
     }
 
