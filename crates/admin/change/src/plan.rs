@@ -122,6 +122,10 @@ impl RolloutPlan {
         }
         plan.steps.extend(warden_and_executor);
         plan.steps.extend(agents);
+        // Wait for an executor that keeps failing to start. This comes after the agents, so that it holds up no vote.
+        if !stops_repairs && services.read_state(&Daemon::Executor)? == DaemonState::StartingOrStopping {
+            plan.steps.push(RolloutStep::Restart { daemon: Daemon::Executor, outdated_pid: None });
+        }
 
         let runs_fleet = matches!(services.read_state(&Daemon::Fleet)?, DaemonState::Running { .. });
         let may_restart_fleet =

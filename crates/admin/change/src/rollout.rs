@@ -173,7 +173,10 @@ impl Rollout<'_> {
             return Ok(());
         }
 
-        let was_already_missing = matches!(daemon, Daemon::Agent(name) if !self.expected_agents.contains(name));
+        let was_already_missing = match daemon {
+            Daemon::Agent(name) => !self.expected_agents.contains(name),
+            _ => *daemon == Daemon::Executor && outdated_pid.is_none(),
+        };
         if !is_back && options.force && was_already_missing {
             print_line(&format!("{daemon} is still missing; going on because of --force"));
             return Ok(());

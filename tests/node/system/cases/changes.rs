@@ -13,6 +13,7 @@ super::tests! {
     an_earlier_configuration_boots_with_the_newest_roster,
     a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot,
     reconfiguring_a_running_node_causes_no_repair_or_page,
+    apply_fails_while_the_executor_cannot_start,
 }
 
 const FRAGMENT: &str = "/etc/zeta-bft/conf.d/60-edit.toml";
@@ -26,6 +27,26 @@ fn change(node: &Node, line: &str) -> String {
 fn assert_refused(node: &Node, line: &str, reason: &str) {
     let done = node.sh(&format!("zeta-bft {line}"));
     assert!(done.code == 1 && done.err.contains(reason), "{done}");
+}
+
+fn apply_fails_while_the_executor_cannot_start(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::healthy_with(stage, &Config::acting())?;
+    let drop_ins = "/etc/systemd/system/zeta-bft-hand.service.d";
+    node.sh(&format!(
+        "mkdir -p {drop_ins} && printf '[Service]\\nExecStart=\\nExecStart=/usr/bin/zeta-bft hand\\n' >{drop_ins}/old.conf &&
+         systemctl daemon-reload && systemctl restart --no-block zeta-bft-hand.service"
+    ))
+    .expect_ok();
+    node.await_until("the executor has failed", || node.unit("zeta-bft-hand.service").get("NRestarts") != "0");
+
+    let done = node.exec_within(PATIENCE * 6, &["zeta-bft", "apply"]);
+    assert!(done.code == 1 && done.err.contains("journalctl -u zeta-bft-hand.service"), "{done}");
+    change(&node, "mode observe");
+
+    node.ask(&["rm", &format!("{drop_ins}/old.conf")]);
+    change(&node, "apply");
+    assert!(node.unit("zeta-bft-hand.service").runs());
+    Ok(())
 }
 
 fn reconfiguring_a_running_node_causes_no_repair_or_page(stage: &'static Stage) -> Result<(), Unavailable> {
