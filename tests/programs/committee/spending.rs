@@ -203,6 +203,13 @@ fn a_cost_limit_that_cannot_hold_runs_no_model_and_its_page_has_the_line_to_add(
         let node = start_with_codex("", tables);
         await_page(&node, "add the key `usd_per_million_tokens` with your price");
         assert_eq!(lines(&node, "codex-ticks").len(), 0);
+        let (command, why) = if tables == POSTS {
+            ("posts", "vera runs no model: `cost_usd_per_day` cannot limit")
+        } else {
+            ("ticks", "its CLI does not report what a daily limit counts")
+        };
+        let shown = String::from_utf8(node.run(&[command]).stdout).unwrap();
+        assert!(shown.contains(why) && !shown.contains("reached"), "{shown}");
 
         fs::create_dir_all(node.paths.conf_d()).unwrap();
         fs::write(node.paths.conf_d().join("edit.toml"), "personas.vera.limits.cost_usd_per_day = 2\n").unwrap();

@@ -236,7 +236,7 @@ fn opinion_json(opinion: &Opinion) -> Value {
     let mut json = json!(opinion);
     match opinion.reply {
         ModelReply::Unknown => json["cause"] = json!("unknown"),
-        ModelReply::OverLimit => json["why"] = json!("its daily limit is reached"),
+        ModelReply::OverLimit => json["why"] = json!("its daily limit allows no question"),
         ModelReply::Diagnosed(_) | ModelReply::Dropped { .. } | ModelReply::Failed { .. } => {}
     }
     json

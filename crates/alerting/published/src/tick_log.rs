@@ -26,6 +26,7 @@ closed_set!(
         Quiet = "quiet",
         NoWork = "no_work",
         DailyLimit = "daily_limit",
+        UnmeasuredLimit = "unmeasured_limit",
         Paused = "paused",
         Stopped = "stopped",
     }
@@ -37,6 +38,7 @@ impl Unfinished {
             Self::Quiet => "nothing has changed on the node",
             Self::NoWork => "its `when` command found no work",
             Self::DailyLimit => "a daily limit is reached",
+            Self::UnmeasuredLimit => "its CLI does not report what a daily limit counts",
             Self::Paused => "paused",
             Self::Stopped => "ended before it had finished",
         }

@@ -186,7 +186,7 @@ impl FailoverCause {
             Self::TickFailed => "failed this persona's tick",
             Self::Unreachable => "does not accept ticks",
             Self::MemberPaused => "has a held or stopped member",
-            Self::DailyLimit => "has reached its daily limit",
+            Self::DailyLimit => "is held back by its daily limit",
         }
     }
 }

@@ -206,7 +206,10 @@ fn questions_share_the_daily_limits_with_ticks(tables: &str) {
     await_limit("vera");
 
     lock(&node);
-    assert_has(&await_page(&node, "The models agreed on no runbook"), &["otto: none", "its daily limit is reached"]);
+    assert_has(
+        &await_page(&node, "The models agreed on no runbook"),
+        &["otto: none", "its daily limit allows no question"],
+    );
     assert_eq!(lines_in(&node.file("claude.asked")), 1);
     assert_has(&node.get("wrap-otto", "/metrics"), &[r#"zeta_bft_tick_tokens_total{kind="input"} 700"#]);
     await_limit("otto");

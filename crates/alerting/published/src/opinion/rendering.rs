@@ -62,7 +62,7 @@ impl fmt::Display for ModelReply {
             Self::Unknown => f.write_str("says: \"unknown\""),
             Self::Dropped { why } => write!(f, "gave an answer that was dropped: {}", safe_quote(why)),
             Self::Failed { why } => write!(f, "gave no answer: {}", safe_quote(why)),
-            Self::OverLimit => f.write_str("was not asked: its daily limit is reached"),
+            Self::OverLimit => f.write_str("was not asked: its daily limit allows no question"),
         }
     }
 }

@@ -104,8 +104,8 @@ impl WorkTracker {
         }
     }
 
-    /// Returns whether this tick should run the model: no daily limit is reached, and there is work or the operator has asked for it. If so, counts it
-    /// towards the daily limit. `None` if the wrapper is stopped first.
+    /// Returns whether this tick should run the model: no daily limit is reached, and there is work or the operator has
+    /// asked for it. If so, counts it towards the daily limit. `None` if the wrapper is stopped first.
     pub(crate) async fn admit_tick(&mut self, runner: &CommandRunner<'_>, is_requested: bool) -> Option<bool> {
         self.is_quiet = false;
         let today = today_utc();
@@ -123,12 +123,9 @@ impl WorkTracker {
         } else {
             Some(IdleReason::NoWork)
         };
-        if let Some(why) = idle
-            && idle != self.idle
-        {
-            tracing::info!(persona = %runner.persona, "skipping ticks: {why}");
+        if std::mem::replace(&mut self.idle, idle) != idle && idle.is_some() {
+            tracing::info!(persona = %runner.persona, "skipping ticks: {}", self.skip_reason().text());
         }
-        self.idle = idle;
 
         let needs_sample = if idle.is_some() { self.stall().is_some() } else { self.state.progress.is_none() };
         // A skipped tick may find that a stall has ended. The first run needs a sample to compare with.
@@ -148,6 +145,7 @@ impl WorkTracker {
     pub(crate) const fn skip_reason(&self) -> Unfinished {
         match self.idle {
             Some(IdleReason::NoWork) => Unfinished::NoWork,
+            Some(IdleReason::DailyLimit) if self.settings.limits.unmeasured.is_some() => Unfinished::UnmeasuredLimit,
             Some(IdleReason::DailyLimit) => Unfinished::DailyLimit,
             None => Unfinished::Quiet,
         }

@@ -95,7 +95,7 @@ impl ModelAsker {
             return Outcome::Failure(format!("{persona} is paused"));
         }
         if !self.allowance.admit_question().await {
-            tracing::info!(%persona, subject, "skipping a question: the daily limit is reached");
+            tracing::info!(%persona, subject, "skipping a question: the daily limit allows none");
             return Outcome::OverLimit(true);
         }
 
@@ -226,7 +226,7 @@ fn runbook_answer(outcome: Outcome, question: &runbook::ModelQuestion) -> Answer
     let choice = match outcome {
         Outcome::Answer(text) => RunbookChoice::parse(&text, question),
         Outcome::Failure(why) => Err(why),
-        Outcome::OverLimit(_) => Err("not asked: its daily limit is reached".to_owned()),
+        Outcome::OverLimit(_) => Err("not asked: its daily limit allows no question".to_owned()),
     };
     match choice {
         Ok(RunbookChoice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::safe_line(&why) },

@@ -12,6 +12,7 @@ use crate::state::{FailoverCause, PostsState, UsageAllowance};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use zeta_bft_published::staffing::StaffingSummary;
+use zeta_bft_published::wrapper_notes::SpentLimit;
 
 /// A tick that has been reserved for this long is assumed to be running on its wrapper.
 const UNDER_WAY_MS: u64 = 5000;
@@ -239,6 +240,9 @@ impl Scheduler<'_> {
             TickBlocker::Paused(PauseReason::Stopped) => format!("the unit of {name} is stopped or disabled"),
             TickBlocker::Paused(PauseReason::UnitStateUnknown) => {
                 format!("the state of {name}'s unit is not known yet")
+            }
+            TickBlocker::DailyLimit if let Some(usage) = persona.limits.unmeasured => {
+                format!("{name} runs no model: {}", SpentLimit::Unmeasured(usage))
             }
             TickBlocker::DailyLimit => format!("{name} has reached its daily limit, which resets at 00:00 UTC"),
             TickBlocker::MemberDown(member) => format!("waiting for the wrapper of {member} to start"),
