@@ -126,6 +126,32 @@ fn observe_mode_pages_for_a_lost_rule_and_lets_the_model_run() {
 }
 
 #[test]
+fn a_restore_while_a_tick_is_prepared_is_told_to_its_model_before_the_brief() {
+    let when = "['/bin/sh', '-c', 'while [ -e wait ]; do touch waiting; sleep 0.05; done']";
+    let node = start_with(&format!("brief = true\nwhen = {when}\n"), Config::observing);
+    run_in_next_tick(&node, &format!("echo '{RULE}' >cli.json"));
+    node.wait_until(PATIENCE, "the rule", || !read(&node, FILE).is_empty());
+    await_ticks(&node, 2);
+
+    // The damage comes between two ticks, because `when` does not run after a failed one.
+    node.ask(&["pause", "otto"]);
+    node.wait_until(PATIENCE, "the pause", || stdout(&node, &["ticks", "otto"]).contains("paused"));
+    fs::write(node.file(FILE), &RULE[..9]).unwrap();
+    fs::write(node.file("wait"), "").unwrap();
+    node.ask(&["resume", "otto"]);
+
+    node.wait_until(PATIENCE, "the `when` command", || fs::exists(node.file("waiting")).unwrap());
+    node.ask(&COMMAND);
+    fs::write(node.file("prompts"), "").unwrap();
+    fs::remove_file(node.file("wait")).unwrap();
+
+    await_ticks(&node, 2);
+    let prompts = read(&node, "prompts");
+    let (before_brief, _) = prompts.split_once("# Brief").unwrap();
+    assert!(before_brief.contains("Do not repeat that edit"), "{prompts}");
+}
+
+#[test]
 fn observe_mode_pages_with_the_file_and_the_command_that_restores_it() {
     let node = start(Config::observing);
     run_in_next_tick(&node, DAMAGE);

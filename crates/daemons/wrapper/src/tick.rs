@@ -223,11 +223,15 @@ impl TickPipeline {
         Some(())
     }
 
-    /// Tells the own persona's model if it is stalled, or if its settings were restored.
-    fn add_notices(&self, job: &mut TickJob) {
+    /// Tells the own persona's model if it is stalled, or if its settings were restored. The brief comes last, because it
+    /// is cut to the space that is left.
+    fn complete_prompt(&self, job: &mut TickJob, brief: Option<String>) {
         if job.role == TickRole::Own {
             job.add_notice("ZETA_BFT_STALLED", self.schedule.work.stall_notice());
             job.add_notice("ZETA_BFT_RESTORED", self.keeper.settings.restore_notice());
+        }
+        if let Some((prompt, brief)) = job.argv.last_mut().zip(brief) {
+            zeta_bft_harness::brief::append_to_prompt(prompt, &brief);
         }
     }
 
@@ -276,7 +280,7 @@ impl TickPipeline {
     async fn run_until_stopped(&mut self, job: &mut TickJob, overview: Option<&NodeOverview>) -> Option<TickOutcome> {
         // A guest's tick counts as running too, so that a repair of this wrapper for a BROKEN fault waits for its end.
         self.progress.begin_tick(clock::now());
-        brief::add_to_prompt(job, overview, !self.progress.has_result()).await;
+        let brief = brief::write(job, overview, !self.progress.has_result()).await;
 
         if job.role == TickRole::Own {
             let may_undo = self.keeper.cli.should_undo_rollback() && may_repair(job).await;
@@ -295,7 +299,7 @@ impl TickPipeline {
         // Read the settings last, because an edit during the checks above is not the persona's.
         let mut outcome = TickOutcome::Refused;
         if self.settings_allow_run(job).await {
-            self.add_notices(job);
+            self.complete_prompt(job, brief);
             let mut finished = self.run_model(job).await?;
             self.spending.account_for_tick(job, budget, &mut finished).await;
             finished.program_fingerprint = if job.role == TickRole::Own { program } else { None };

@@ -45,12 +45,11 @@ pub(crate) async fn fetch_overview(job: &TickJob) -> Option<NodeOverview> {
     node_brief::fetch_overview(&job.wrapper.paths, TIMEOUT).await
 }
 
-/// Adds the brief to the job's prompt, if the persona gets one.
-pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&NodeOverview>, is_first_tick: bool) {
+/// Writes the brief for the job's prompt, if the persona gets one.
+pub(crate) async fn write(job: &TickJob, overview: Option<&NodeOverview>, is_first_tick: bool) -> Option<String> {
     if !job.reporting.brief {
-        return;
+        return None;
     }
-    let Some(prompt) = job.argv.last_mut() else { return };
 
     let mut summary =
         overview.map(|overview| node_brief::summary_section(overview, job.persona.as_str())).unwrap_or_default();
@@ -63,10 +62,7 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&NodeOverv
         None => describe_faults(&job.wrapper, overview).await.unwrap_or_else(|| NO_DETAILS_NOTICE.to_owned()),
     };
     let persona = &job.persona;
-    let brief =
-        format!("You are the persona {persona}. Its state below dates from before this tick.\n{summary}{details}");
-
-    zeta_bft_harness::brief::append_to_prompt(prompt, &brief);
+    Some(format!("You are the persona {persona}. Its state below dates from before this tick.\n{summary}{details}"))
 }
 
 /// Moves a prompt with a brief from `argv`, which every local user can read, to the standard input that is returned.
