@@ -48,22 +48,11 @@ fn five_real_clis_report_api_failures_without_a_restart_and_a_damaged_one_is_rol
         let created = node.file(&format!("/var/lib/zeta/{name}/repaired")).exists();
         assert!(created, "{name} has full permissions but did not run the model's shell command");
     }
-    await_second_good_tick(&node);
     api_failures_block_without_a_restart(&node);
     ticks_leave_no_sessions(&node);
     only_root_and_the_personas_user_see_its_ticks(&node);
     a_damaged_cli_is_rolled_back(&node);
     Ok(())
-}
-
-/// qwen and grok edit their own settings in the first tick. Until a tick works with that edit, it is blamed for a failure.
-fn await_second_good_tick(node: &Node) {
-    for Persona { name, .. } in PERSONAS {
-        poll(&format!("{name} has had two ticks"), || {
-            let listed: Value = serde_json::from_str(&node.ask(&["zeta-bft", "ticks", name, "--json"])).expect("JSON");
-            listed["ticks"].as_array().expect("a list of ticks").len() >= 2
-        });
-    }
 }
 
 fn api_failures_block_without_a_restart(node: &Node) {

@@ -138,6 +138,9 @@ impl FileBaseline<'_> {
             let diagnosis = self.diagnosis_from_text(SettingsDamage::Changed, Some(self.good.clone()), content, "");
             return Some(FileDiagnosis { may_loosen: true, ..diagnosis });
         };
+        if merge::are_equivalent(&good, &current) {
+            return None;
+        }
 
         let tools_fail = suspicion == Suspicion::FailedTools;
         let check = if tools_fail { HookCheck::Syntax } else { HookCheck::Presence };

@@ -62,6 +62,11 @@ pub(super) fn is_secret(key: &str) -> bool {
     key != "env_key" && (is_secret_name(key) || contains_any(key, LOGIN_PARTS))
 }
 
+/// Whether the setting only records that the CLI has upgraded its own files. qwen and grok write one as they start.
+pub(super) fn is_upgrade_marker(key: &str) -> bool {
+    key == "$version" || key.ends_with("_purged")
+}
+
 /// Whether the setting holds deny rules or hooks.
 pub(super) fn holds_deny_rules_or_hooks(key: &str) -> bool {
     key == "ask" || contains_any(key, DENY_PARTS)

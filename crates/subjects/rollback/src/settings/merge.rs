@@ -36,6 +36,16 @@ pub(super) fn bring_back_missing(good: &SettingsTable, current: &mut SettingsTab
     }
 }
 
+/// Whether the tables are equal apart from upgrade markers, so that a revert could not help.
+pub(super) fn are_equivalent(good: &SettingsTable, current: &SettingsTable) -> bool {
+    let unset = Value::Object(SettingsTable::new());
+    let is_same = |key: &String| match (good.get(key).unwrap_or(&unset), current.get(key).unwrap_or(&unset)) {
+        (Value::Object(old), Value::Object(new)) => are_equivalent(old, new),
+        (old, new) => old == new || keys::is_upgrade_marker(key),
+    };
+    good.keys().chain(current.keys()).all(is_same)
+}
+
 /// Reverts each setting that either table has.
 fn revert_table(good: &SettingsTable, current: &SettingsTable, guards: GuardHandling<'_>) -> SettingsTable {
     let names: BTreeSet<_> = good.keys().chain(current.keys()).collect();

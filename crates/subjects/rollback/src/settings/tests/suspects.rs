@@ -110,6 +110,22 @@ async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_
     assert_eq!(fs::read_to_string(&home.file).unwrap(), "{}");
 }
 
+/// Constructed from the keys that qwen and grok write in their first tick.
+#[tokio::test]
+async fn a_clis_own_upgrade_marker_is_not_blamed_but_a_change_beside_it_is() {
+    let purged = "[marketplace]\ndefault_skills_installs_purged = true";
+    for (file, good, left, blame) in [
+        (JSON, r#"{"model":"good"}"#, r#"{"model":"good","$version":4}"#, None),
+        (JSON, r#"{"model":"good"}"#, r#"{"model":"wrong","$version":4}"#, Some(SettingsRemedy::Restorable)),
+        (TOML, "", purged, None),
+        (TOML, "", &format!("{purged}\nurl = 'wrong'"), Some(SettingsRemedy::Restorable)),
+    ] {
+        let home = Home::with(file, good).await;
+        home.work(|| home.write(left)).await;
+        assert_eq!(home.lose_network().await, blame, "{left}");
+    }
+}
+
 #[tokio::test]
 async fn the_copy_is_tried_only_once_although_the_cli_makes_its_change_again() {
     let home = Home::with(TOML, "model = 'good'").await;
