@@ -108,10 +108,8 @@ impl FileOrigin {
 pub(super) struct FileTree {
     entries: BTreeMap<PathBuf, TreeEntry>,
     bytes: u64,
-    /// The device and inode of each file that has several names.
+    /// The device and inode of each file that has several names. npm installs claude's binary under two.
     hard_linked_files: BTreeSet<(u64, u64)>,
-    /// The bytes that hard links within the tree save. npm installs claude's binary under two names.
-    pub shared_bytes: u64,
     skips_credentials: bool,
     /// The entries that the CLI rewrites in each run, each with what stands for its metadata. `None` leaves it out.
     rewritten_entries: BTreeMap<PathBuf, Option<String>>,
@@ -167,9 +165,7 @@ impl FileTree {
 
             let has_several_names = meta.is_file() && meta.nlink() > 1;
             let is_already_counted = has_several_names && !self.hard_linked_files.insert((meta.dev(), meta.ino()));
-            if is_already_counted {
-                self.shared_bytes += meta.len();
-            } else {
+            if !is_already_counted {
                 self.bytes += meta.len().next_multiple_of(BLOCK_BYTES);
             }
             checked_disk_usage([&*self])?;

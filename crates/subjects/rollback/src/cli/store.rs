@@ -189,8 +189,7 @@ pub(super) fn save(
     };
     if let Some(old) = &previous
         && is_current(old)
-        && let Ok(trees) = store.read_verified_trees(old)
-        && !has_duplicated_hard_links(target, &trees)
+        && store.read_verified_trees(old).is_ok()
     {
         return Ok(None);
     }
@@ -232,12 +231,6 @@ pub(super) fn set_aside(target: &RollbackTarget, installation: &Installation) ->
     let mut manifest = CopyManifest { has_outlines: true, ..CopyManifest::empty(target, installation) };
     manifest.copy_installation(store.dir, installation)?;
     manifest.write(store.dir)
-}
-
-/// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.
-fn has_duplicated_hard_links(target: &RollbackTarget, copy: &[FileTree]) -> bool {
-    let Ok(installation) = Installation::scan(target) else { return false };
-    installation.trees.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
 }
 
 /// Fails unless the file system of `dir` has `needed` bytes free.

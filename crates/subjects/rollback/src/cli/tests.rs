@@ -514,7 +514,7 @@ fn an_update_that_an_older_wrapper_knows_by_its_contents_is_rolled_back() {
 }
 
 #[test]
-fn a_hard_linked_file_is_stored_once_and_an_older_copy_shrinks() {
+fn a_hard_linked_file_is_stored_once_and_an_older_copy_with_two_files_is_restored() {
     let home = Home::npm();
     let inode = |dir: &str, name: &str| home.path(dir).join(name).metadata().unwrap().ino();
     let is_linked = |dir: &str| inode(dir, "twin") == inode(dir, "dist/cli.js");
@@ -526,16 +526,13 @@ fn a_hard_linked_file_is_stored_once_and_an_older_copy_shrinks() {
 
     home.save().unwrap();
     assert!(is_linked("store/copy-0/0"));
-    split("store/copy-0/0");
-    home.save().unwrap();
-    assert!(is_linked("store/copy-1/0"));
     assert_eq!(home.save().unwrap(), None);
 
     home.write("bin/cli", "written in place");
     restore(&home.target).unwrap();
     assert!(is_linked(PACKAGE));
 
-    split("store/copy-1/0");
+    split("store/copy-0/0");
     home.write("bin/cli", "written in place");
     restore(&home.target).unwrap();
     assert_eq!(home.read("bin/cli"), "good");
