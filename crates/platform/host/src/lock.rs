@@ -30,3 +30,21 @@ impl Drop for FileLock {
         let _ = self.0.unlock();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_child_process_still_shares_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || File::open(dir.path()).unwrap();
+        let file = open();
+        let _inherited = file.try_clone().unwrap();
+
+        let lock = FileLock::acquire(file).unwrap();
+        assert!(matches!(FileLock::try_acquire(open()), Err(TryLockError::WouldBlock)));
+        drop(lock);
+        FileLock::try_acquire(open()).unwrap();
+    }
+}

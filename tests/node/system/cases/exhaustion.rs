@@ -17,6 +17,7 @@ super::tests! {
     a_persona_uses_up_the_inodes_of_var_tmp,
     a_persona_uses_up_the_blocks_of_its_home,
     a_persona_uses_up_the_inodes_of_its_home,
+    a_persona_names_its_full_tmp_although_the_warden_is_away,
     an_agent_that_cannot_start_is_paged_with_systemds_error,
     a_persona_without_a_var_tmp_works_on_and_gets_one_back_without_a_page_in_observe_mode,
 }
@@ -174,6 +175,21 @@ fn remove_cause(node: &Node, directory: &str) -> Result<(), Unavailable> {
             && node.sh(&format!("test -k /proc/{pid}/root/tmp -a -k /proc/{pid}/root/var/tmp")).ok()
     };
     assert!(lab::await_lasting(RECOVERY, || PERSONAS.iter().all(works)), "not all personas work");
+    Ok(())
+}
+
+/// The warden reads this note when it is back, and then pages for the disk and not for the persona.
+fn a_persona_names_its_full_tmp_although_the_warden_is_away(stage: &'static Stage) -> Result<(), Unavailable> {
+    let (node, _webhook) = start(stage, "/tmp")?;
+    use_up(&node, "/tmp", Resource::Inodes)?;
+    node.ask(&["systemctl", "stop", "zeta-lior"]);
+    node.ask(&["systemctl", "mask", "--runtime", "--now", "zeta-bft-warden.service"]);
+    await_full(&node, "/tmp", Resource::Inodes);
+
+    node.ask(&["systemctl", "start", "zeta-lior"]);
+    node.await_until("lior's notes name /tmp", || {
+        node.sh("cat /run/zeta-bft/wrap-lior/notes.json").out.contains(r#""full_disks":["/tmp"]"#)
+    });
     Ok(())
 }
 
