@@ -326,10 +326,12 @@ impl AlertGroup {
         self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
         // A subject that works, and only needs attention, has no outage.
-        let span = downtime.and_then(|downtime| downtime.span).unwrap_or_else(|| OutageSpan {
+        let mut span = downtime.and_then(|downtime| downtime.span).unwrap_or_else(|| OutageSpan {
             is_only_noticed: !condition.is_start_known,
             ..OutageSpan::unbroken(self.began().unix_ms)
         });
+        // The clock may have been set back to before the start.
+        span.since_ms = span.since_ms.min(now.unix_ms);
         if subject.is_none() {
             self.since = Some(self.began());
         }

@@ -274,6 +274,8 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     if subject.is_in_outage
         && let Some(outage) = subject.outages.last_mut()
     {
+        // A clock that is set back to before the start takes the start along.
+        outage.start_ms = outage.start_ms.min(now_ms);
         update_cause(outage, facts, now_ms);
     }
 

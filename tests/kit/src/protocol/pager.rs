@@ -176,6 +176,10 @@ impl Pager {
             page,
         };
 
+        if new.page.span.since_ms > new.at_ms {
+            return Err(format!("P3: {:?} starts in the future, after {}", new.page, new.at_ms));
+        }
+
         let interval = self.settings.timing.page_interval;
         let is_related = |sent: &Sent| sent.is_in_group_of(&new.page.topic, new.is_of_outage());
         let last = self.open.iter().rfind(|sent| is_related(sent)).cloned();
