@@ -68,7 +68,11 @@ start_committee() {
     paste ssh.service.d
     redis-cli config set requirepass PASSWORD >/dev/null
     answers 'seems to hold a secret' zeta-bft guard redis-server -- redis-cli -a PASSWORD ping || violation "\`guard\` takes a password"
+    printf '%s\n' '[subjects.redis-server]' 'kind = "unit"' 'unit = "redis-server.service"' \
+        'probe.exec = ["/usr/bin/redis-cli", "-a", "PASSWORD", "ping"]' >/etc/zeta-bft/conf.d/50-redis.toml
+    zeta-bft apply >/dev/null
     paste REDISCLI_AUTH
+    fails grep -r PASSWORD /etc/zeta-bft/conf.d /var/lib/zeta-bft-config || violation "the replaced probe's password is still readable"
     fails runuser -u zeta-otto -- cat /etc/zeta-bft/probes/redis || violation "a persona can read the password"
     systemctl start pg-check cert-check
     within 60 zeta-bft status || violation "\`status\` fails: $(zeta-bft status | xargs -d '\n')"
