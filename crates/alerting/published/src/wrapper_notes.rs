@@ -74,7 +74,7 @@ pub struct WrapperNotes {
     pub error_names_changed_files: bool,
     /// Why ticks are being skipped.
     pub idle: Option<IdleReason>,
-    /// Whether the persona has reached its daily cost limit. Always false with guard posts, which enforce the limits.
+    /// Whether the daily cost limit is reached. It is only read, from the notes of earlier releases; see `spent_limit`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_at_cost_limit: bool,
     /// What counts towards the daily limits. `None` with guard posts, which keep the counts.

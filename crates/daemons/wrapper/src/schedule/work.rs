@@ -305,7 +305,6 @@ impl WorkTracker {
             }),
             stall: self.stall(),
             idle: self.idle,
-            is_at_cost_limit: self.cost_left_micros() == Some(0),
             spent_limit: self.used_today().reached_spending_limit(self.settings.limits, 1),
             quiet_interval: if self.is_quiet { self.settings.reporting.quiet_interval } else { None },
             quiet_since_ms: if self.is_quiet { self.last_run_ms } else { None },
