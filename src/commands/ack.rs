@@ -45,9 +45,9 @@ fn parse_name(text: &str) -> Result<String, String> {
 }
 
 fn parse_seconds(text: &str) -> Result<u64, String> {
-    let length = duration::parse(text).map_err(|error| error.to_string())?;
+    let length = duration::parse_argument(text).map_err(|error| error.to_string())?;
     if !(Duration::from_secs(1)..=Duration::from_secs(MAX_SECONDS)).contains(&length) {
-        return Err("expected 1 s to 30 days; `m` means minutes, and `M` months".to_owned());
+        return Err("expected 1 s to 30 days".to_owned());
     }
     Ok(length.as_secs())
 }

@@ -32,7 +32,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["apply", "interval", "command"])]
     undo: bool,
     /// Time between ticks, such as 60s [default: the loop's sleep].
-    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+    #[arg(long, value_parser = zeta_bft_settings::duration::parse_argument, value_name = "DURATION")]
     interval: Option<Duration>,
     /// The command of one tick, for a single persona whose loop cannot be read.
     #[arg(last = true, value_name = "COMMAND")]

@@ -1,7 +1,6 @@
 //! `zeta-bft fleet` and its subcommands.
 
 use super::ask::{PATIENCE, block_on};
-use super::hold::HoldTime;
 use super::{config_failure, daemon};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,6 +16,7 @@ use zeta_bft_fleet::settings::FleetSettings;
 use zeta_bft_fleet::slot::SlotGroup;
 use zeta_bft_fleet::view::trouble::{self, FleetProblem};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_settings::duration;
 
 /// The exit status `EX_CONFIG`, after which systemd does not restart the unit.
 const NOT_CONFIGURED: u8 = 78;
@@ -46,8 +46,8 @@ enum FleetCommand {
     /// Waits until the nodes confirm. Exit code 1 if one does not.
     Hold {
         /// For how long, such as `2h`; until `fleet release` if not given.
-        #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
-        duration: Option<HoldTime>,
+        #[arg(long = "for", value_name = "TIME", value_parser = duration::parse_argument)]
+        duration: Option<Duration>,
         /// Why; shown on every node.
         #[arg(long, value_parser = parse_reason)]
         reason: String,
@@ -237,16 +237,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let change = |directory: PathBuf, change, unlock| block_on(changes::run(&directory, &change, unlock));
 
     match command {
-        FleetCommand::Hold { duration: Some(HoldTime { length: Duration::ZERO, .. }), .. } => {
+        FleetCommand::Hold { duration: Some(Duration::ZERO), .. } => {
             Err(Failure::new("--for must be longer than 0").hint("leave it out to hold until released").code(2))
         }
-        FleetCommand::Hold { duration, reason } => {
-            let code = block_on(orders::set_hold(open()?, true, duration.as_ref().map(|time| time.length), &reason));
-            if let Some(time) = duration {
-                time.warn_of_months("zeta-bft fleet release");
-            }
-            code
-        }
+        FleetCommand::Hold { duration, reason } => block_on(orders::set_hold(open()?, true, duration, &reason)),
         FleetCommand::Release { reason } => block_on(orders::set_hold(open()?, false, None, &reason)),
         FleetCommand::Resume { reason } => block_on(orders::reset_breaker(open()?, &reason)),
         FleetCommand::Unlock { which, reason } => block_on(orders::unlock_slot(open()?, which.as_deref(), reason)),

@@ -369,7 +369,7 @@ mod tests {
         for text in ["7d", "168h", "1 week ago", "1970-01-04", "1970-01-04T02:00:00+02:00"] {
             assert_eq!(since(text).as_deref(), Ok("1970-01-04T00:00:00Z"), "{text}");
         }
-        for text in ["", "7", "yesterday", "2026-02-30", "2026-11-23T15:00", "99999999999999999999d"] {
+        for text in ["", "7", "30M", "yesterday", "2026-02-30", "2026-11-23T15:00", "99999999999999999999d"] {
             assert!(since(text).is_err(), "{text}");
         }
     }

@@ -9,7 +9,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::HoldRequest;
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
-use zeta_bft_settings::duration::{self, DurationError};
+use zeta_bft_settings::duration;
 
 /// Suspend repairs of a subject, for example during maintenance.
 ///
@@ -21,42 +21,16 @@ pub struct Args {
     #[command(flatten)]
     target: Target,
     /// End the hold after this time, such as `2h` or `30m`. Default: hold until released.
-    #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
-    duration: Option<HoldTime>,
+    #[arg(long = "for", value_name = "TIME", value_parser = duration::parse_argument)]
+    duration: Option<Duration>,
     /// The reason, recorded in the journal and shown by `quorum`.
     #[arg(long)]
     reason: String,
 }
 
-/// The value of `--for`.
-#[derive(Clone, Debug)]
-pub(super) struct HoldTime {
-    pub(super) length: Duration,
-    /// The same text with minutes, if it uses the unit `M` (months), which is probably a typing error.
-    in_minutes: Option<String>,
-}
-
-impl HoldTime {
-    pub(super) fn parse(text: &str) -> Result<Self, DurationError> {
-        Ok(Self { length: duration::parse(text)?, in_minutes: duration::with_minutes_for_months(text) })
-    }
-
-    /// Warns if the time was given in months. The hint first names the command that ends the hold, because a new hold
-    /// never shortens an earlier one.
-    pub(super) fn warn_of_months(&self, release_command: &str) {
-        if let Some(minutes) = &self.in_minutes {
-            complain!("warning: `M` means months, so --for is {} days", self.length.as_secs() / 86_400);
-            complain!(
-                "hint: for minutes, run `{release_command}`, then hold again with `--for {}`",
-                minutes.replace(' ', "")
-            );
-        }
-    }
-}
-
 /// Places the hold and says when it ends. For a persona at a guard post, also waits until its running tick has stopped.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let length = args.duration.as_ref().map(|time| time.length);
+    let length = args.duration;
     // Round up, so that a hold is never shorter than requested.
     let for_seconds = length.map(|d| d.as_secs().saturating_add(u64::from(d.subsec_nanos() > 0)));
     if for_seconds == Some(0) {
@@ -81,9 +55,6 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     };
 
-    if let Some(time) = &args.duration {
-        time.warn_of_months(&release);
-    }
     if let Some(ticks) = ticks {
         ticks.wait_until_stopped(paths, length);
     }

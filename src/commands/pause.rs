@@ -2,7 +2,6 @@
 
 use super::ask::{ask_overview, block_on, query};
 use super::config_failure;
-use super::hold::HoldTime;
 use super::names::select_ticking_personas;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +18,7 @@ use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, TicksRequest, TicksResponse};
 use zeta_bft_posts::commands::hold::HeldTicks;
 use zeta_bft_published::pause::{Pause, TickOrders, read_pauses};
+use zeta_bft_settings::duration;
 use zeta_bft_status::person::user_name;
 
 /// How long a command waits for the daemons to follow it.
@@ -51,8 +51,8 @@ pub(super) struct Args {
     #[command(flatten)]
     target: Personas,
     /// End the pause after this time, such as `2h` or `30m`. Default: until `zeta-bft resume`.
-    #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
-    duration: Option<HoldTime>,
+    #[arg(long = "for", value_name = "TIME", value_parser = duration::parse_argument)]
+    duration: Option<Duration>,
     /// The reason, shown by `status`.
     #[arg(long, value_parser = parse_reason)]
     reason: Option<String>,
@@ -69,7 +69,7 @@ fn parse_reason(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let length = args.duration.as_ref().map(|time| time.length);
+    let length = args.duration;
     if length.is_some_and(|length| length.is_zero()) {
         return Err(Failure::new("--for must be longer than 0 s").hint("omit --for to pause until resumed").code(2));
     }

@@ -37,7 +37,7 @@ fn cli_parser() -> impl TypedValueParser<Value = Harness> {
 }
 
 fn parse_time_limit(text: &str) -> Result<Duration, String> {
-    let limit = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let limit = zeta_bft_settings::duration::parse_argument(text).map_err(|error| error.to_string())?;
     if limit.as_secs() == 0 { Err("it must be at least 1s".to_owned()) } else { Ok(limit) }
 }
 

@@ -56,12 +56,29 @@ fn observe_mode_records_a_repair_without_running_it() {
 }
 
 #[test]
-fn hold_says_when_it_ends_and_warns_of_months_and_release_says_what_it_ended() {
+fn every_command_refuses_a_duration_with_a_capital_m() {
     let node = TestDir::new().up(&Config::default(), &[]);
-    let held = node.run(&["hold", "--all", "--for", "30M", "--reason", "deploy"]);
-    let warning = String::from_utf8_lossy(&held.stderr);
-    assert!(held.status.success() && warning.contains("`M` means months, so --for is 913 days"), "{held:?}");
-    assert!(warning.contains("run `zeta-bft release --all`, then hold again with `--for 30m`"), "{warning}");
+    for command in [
+        "hold --all --reason deploy --for",
+        "fleet hold --reason deploy --for",
+        "pause --all --for",
+        "ack --for",
+        "apply --wait",
+        "adopt --interval",
+        "diagnose --time-limit",
+    ] {
+        let refused = node.run(&Vec::from_iter(command.split(' ').chain(["30M"])));
+        let error = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success(), "{command}: {refused:?}");
+        assert!(error.contains("write `30m` for minutes, or `30months` for months"), "{command}: {error}");
+    }
+}
+
+#[test]
+fn hold_says_when_it_ends_and_release_says_what_it_ended() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    let held = node.run(&["hold", "--all", "--for", "30months", "--reason", "deploy"]);
+    assert!(held.status.success(), "{held:?}");
 
     let end = format!("The hold ends at {}.", node.quorum().view["holds"][0]["until"].as_str().unwrap());
     assert!(String::from_utf8_lossy(&held.stdout).contains(&end), "{held:?}");

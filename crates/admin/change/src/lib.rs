@@ -46,7 +46,7 @@ pub struct ChangeOptions {
     #[arg(long)]
     pub dry_run: bool,
     /// How long to wait for running ticks, and for a running repair.
-    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = zeta_bft_settings::duration::parse)]
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = zeta_bft_settings::duration::parse_argument)]
     pub wait: Duration,
     /// End the ticks that are still running after --wait.
     #[arg(long)]

@@ -16,6 +16,9 @@ pub enum DurationError {
     /// The duration exceeds a hundred years.
     #[error("a duration must be at most \"100y\"")]
     TooLong,
+    /// A command's argument has the unit `M`.
+    #[error("`M` is ambiguous; write `{in_minutes}` for minutes, or `{in_months}` for months")]
+    Ambiguous { in_minutes: String, in_months: String },
 }
 
 /// Parses a duration of at most a hundred years.
@@ -29,6 +32,14 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     parse_bounded(text)
 }
 
+/// Parses a command's argument. Unlike a file, it may not have the unit `M`, which means months but looks like minutes.
+pub fn parse_argument(text: &str) -> Result<Duration, DurationError> {
+    let duration = parse(text)?;
+    let Some(in_minutes) = with_minutes_for_months(text) else { return Ok(duration) };
+
+    Err(DurationError::Ambiguous { in_minutes, in_months: replace_month_unit(text, "months") })
+}
+
 /// Parses a duration with `humantime`, and refuses one above a hundred years.
 fn parse_bounded(text: &str) -> Result<Duration, DurationError> {
     let duration = humantime::parse_duration(text)?;
@@ -38,14 +49,17 @@ fn parse_bounded(text: &str) -> Result<Duration, DurationError> {
 /// Replaces the unit `M` (months) in `text` with `m` (minutes). Returns `None` unless `text` is a duration that uses
 /// `M`.
 pub fn with_minutes_for_months(text: &str) -> Option<String> {
-    let chars: Vec<char> = text.chars().collect();
-    let words = chars.chunk_by(|this, next| this.is_alphabetic() == next.is_alphabetic());
-    let corrected: String = words.flat_map(|word| if word == ['M'] { &['m'] } else { word }).collect();
-
+    let corrected = replace_month_unit(text, "m");
     if corrected == text || parse(text).is_err() {
         return None;
     }
     Some(corrected)
+}
+
+fn replace_month_unit(text: &str, unit: &str) -> String {
+    let chars: Vec<char> = text.chars().collect();
+    let words = chars.chunk_by(|this, next| this.is_alphabetic() == next.is_alphabetic());
+    words.map(|word| if word == ['M'] { unit.to_owned() } else { String::from_iter(word) }).collect()
 }
 
 /// A duration with its unit, as [`parse`] reads it.
@@ -63,7 +77,9 @@ impl<'de> Deserialize<'de> for ConfigDuration {
             fn visit_str<E: Error>(self, text: &str) -> Result<ConfigDuration, E> {
                 parse(text).map(ConfigDuration).map_err(|error| match error {
                     DurationError::TooLong => E::custom(format!("`{text}` is too long: {error}")),
-                    DurationError::Malformed(_) => E::invalid_value(Unexpected::Str(text), &self),
+                    DurationError::Malformed(_) | DurationError::Ambiguous { .. } => {
+                        E::invalid_value(Unexpected::Str(text), &self)
+                    }
                 })
             }
         }
@@ -102,6 +118,14 @@ mod tests {
         for text in ["30m", "2months", "64MiB", "M"] {
             assert_eq!(with_minutes_for_months(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn an_argument_must_spell_out_months_but_a_file_need_not() {
+        let refusal = parse_argument("1h30M").unwrap_err().to_string();
+        assert_eq!(refusal, "`M` is ambiguous; write `1h30m` for minutes, or `1h30months` for months");
+        assert_eq!(parse_argument("30m"), Ok(Duration::from_mins(30)));
+        assert_eq!(parse_argument("30months").unwrap(), parse("30M").unwrap());
     }
 
     #[test]
