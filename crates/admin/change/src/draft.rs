@@ -302,7 +302,7 @@ fn edit_sources(
             return Ok(format!("mode = \"{}\"", mode.as_str()));
         }
         ChangeRequest::Guard(subject) => return subject.add_to_sources(sources),
-        ChangeRequest::Unguard(name) => return super::subject::comment_out_subject(name, sources),
+        ChangeRequest::Unguard(name) => return super::subject::remove_subject(name, sources),
         ChangeRequest::AddMember(member) => (add_member(member, sources, paths)?, &member.quorum),
         ChangeRequest::RemoveMember { name, q } => (remove_member(name, *q, sources, roster, paths, notes)?, q),
     };

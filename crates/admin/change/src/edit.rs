@@ -90,8 +90,13 @@ pub(super) fn comment_out_table(source: &mut SourceFile, path: &[&str]) -> Resul
     remove_table(source, path, |line| format!("# {line}"))
 }
 
+/// Deletes the lines of the table at `path`, if `source` has it.
+pub(super) fn delete_table(source: &mut SourceFile, path: &[&str]) -> Result<(), Failure> {
+    remove_table(source, path, |_| String::new())
+}
+
 /// Removes the table at `path`, if `source` has it. Each of its lines becomes `replace(line)`.
-pub(super) fn remove_table(source: &mut SourceFile, path: &[&str], replace: fn(&str) -> String) -> Result<(), Failure> {
+fn remove_table(source: &mut SourceFile, path: &[&str], replace: fn(&str) -> String) -> Result<(), Failure> {
     let Some((name, tables)) = path.split_last() else { return Ok(()) };
     let mut expected = parse_table(source)?;
     let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());

@@ -91,7 +91,7 @@ impl NewSubject {
             return Ok(());
         }
 
-        sources.iter_mut().try_for_each(|source| edit::remove_table(source, &table, |_| String::new()))?;
+        sources.iter_mut().try_for_each(|source| edit::delete_table(source, &table))?;
         edit::add_table(&mut sources[file_index], &table, &keys)
     }
 
@@ -120,11 +120,18 @@ impl NewSubject {
     }
 }
 
-/// Turns the subject's tables into comments. Returns a description of the edit.
-pub(super) fn comment_out_subject(name: &SubjectName, sources: &mut [SourceFile]) -> Result<String, Failure> {
+/// Deletes the subject's probe, which may hold a password, and turns its other settings into comments. Returns a
+/// description of the edit.
+pub(super) fn remove_subject(name: &SubjectName, sources: &mut [SourceFile]) -> Result<String, Failure> {
     let table = ["subjects", name.as_str()];
-    sources.iter_mut().try_for_each(|source| edit::comment_out_table(source, &table))?;
-    Ok(format!("comment out {}", edit::table_header(&table)))
+    for source in sources {
+        match edit::delete_table(source, &["subjects", name.as_str(), "probe"]) {
+            Ok(()) => edit::comment_out_table(source, &table)?,
+            // The probe shares a line with other settings, as in an inline table.
+            Err(_) => edit::delete_table(source, &table)?,
+        }
+    }
+    Ok(format!("remove {}", edit::table_header(&table)))
 }
 
 #[cfg(test)]
@@ -174,13 +181,23 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_subject_stays_as_comments_and_can_be_added_again() {
-        let [text] = edited(["f = 1\n"], &http());
-        let mut sources = [SourceFile { name: "node.toml".into(), text }];
-        comment_out_subject(&http().name, &mut sources).unwrap();
-        assert_eq!(configured_value(&sources, &["subjects"]), None);
-        assert!(sources[0].text.contains("# http = \"http://127.0.0.1/\""), "{}", sources[0].text);
-        assert_eq!(http().add_to_sources(&mut sources).unwrap(), "add [subjects.web]");
+    fn a_removed_subject_leaves_nothing_of_its_probe_and_can_be_added_again() {
+        let comments = "# [subjects.web]\n# kind = \"unit\"\n# unit = \"web.service\"\n";
+        for (before, after) in [
+            (format!("{WEB}probe = {{ tcp = \"[::1]:80\", send = \"AUTH pw\" }} # pw\n"), comments),
+            (format!("{WEB}[subjects.web.probe]\nexec = [\n  \"/bin/check\",\n  \"pw\",\n]\n"), comments),
+            (format!("{WEB}probe.http = \"http://[::1]/?pw\"\n"), comments),
+            (
+                "[subjects]\nweb = { unit = \"web.service\", probe.http = \"http://[::1]/?pw\" }\n".into(),
+                "[subjects]\n",
+            ),
+        ] {
+            let mut sources = [before.clone(), before].map(|text| SourceFile { name: "node.toml".into(), text });
+            remove_subject(&http().name, &mut sources).unwrap();
+
+            assert_eq!([&sources[0].text, &sources[1].text], [after; 2]);
+            assert_eq!(http().add_to_sources(&mut sources).unwrap(), "add [subjects.web]");
+        }
     }
 
     #[test]
