@@ -107,6 +107,7 @@ in
       systemd.tmpfiles.rules = [
         "d /run/zeta-bft 0755 root root -"
         "d /run/zeta-bft/rung 0755 root root -"
+        "d /run/zeta-bft/stops 0700 zeta-bft-warden zeta-bft-warden -"
         "d /var/lib/zeta-bft 0755 root root -"
         "d /var/lib/zeta-bft-config 0755 root root -"
         "d /var/lib/zeta-bft-replaced 0755 root root -"

@@ -5,9 +5,8 @@ mod stops;
 pub use zeta_bft_host::systemd::wrapper;
 
 use super::{ActReport, Backend, BackendError, BackendEvent, ServiceSample};
-use std::path::PathBuf;
 use std::sync::Arc;
-use stops::SavedStops;
+use stops::{SavedStops, StopDirectories};
 use tokio::sync::mpsc;
 use zeta_bft_core::protocol::evidence::{ExitZero, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
@@ -25,14 +24,14 @@ pub struct SystemdBackend {
     pub policy: Arc<Policy>,
     pub paths: Paths,
     pub client: SystemdClient,
-    state_directory: Option<PathBuf>,
+    stop_directories: Option<StopDirectories>,
     runbook_units: Vec<(SubjectName, String)>,
 }
 
 impl SystemdBackend {
     /// Creates a backend for the policy's subjects. Reads fail until [`Backend::watch`] has connected it.
     pub fn new(policy: Arc<Policy>, paths: Paths) -> Self {
-        Self { policy, paths, client: SystemdClient::default(), state_directory: None, runbook_units: Vec::new() }
+        Self { policy, paths, client: SystemdClient::default(), stop_directories: None, runbook_units: Vec::new() }
     }
 
     /// Sets the units that run each subject's runbooks. While one of them runs, its subject shows a pending job.
@@ -45,7 +44,7 @@ impl SystemdBackend {
     /// only in the warden, because no other process can write the files.
     #[must_use]
     pub fn with_saved_stops(self) -> Self {
-        Self { state_directory: self.paths.journal().parent().map(PathBuf::from), ..self }
+        Self { stop_directories: Some(StopDirectories::new(&self.paths)), ..self }
     }
 }
 
@@ -63,7 +62,7 @@ pub(crate) fn action_request_for(permit: &ActionPermit, policy_digest: Digest) -
 
 impl Backend for SystemdBackend {
     fn watch(&self) -> mpsc::Receiver<BackendEvent> {
-        let saved = self.state_directory.as_deref().map(SavedStops::read);
+        let saved = self.stop_directories.as_ref().map(SavedStops::read);
         let wanted = self.policy.subjects.iter().map(|(name, subject)| {
             let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
             let mut wanted = UnitToWatch::new(name, &subject.unit, is_persona, subject.ladder.iter());

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::fs::{self, File};
 use std::time::Duration;
 use testkit::system::lab::{self, Unavailable};
-use testkit::system::node::{Node, PERSONAS};
+use testkit::system::node::{Node, PERSONAS, WATCH};
 use testkit::system::outcomes::setup;
 use testkit::system::stage::Stage;
 use testkit::webhook::Webhook;
@@ -13,6 +13,7 @@ super::tests! {
     a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on,
     a_full_disk_stands_for_stalls_and_a_failing_service_quotes_its_own_error,
     a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_there_is_room,
+    on_a_full_disk_each_order_of_the_operator_holds_or_is_refused,
 }
 
 const DISK_BYTES: u64 = 2 << 30;
@@ -213,5 +214,34 @@ fn a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_th
     node.await_until("lior's next tick", || session_bytes() > before);
     node.await_lasting("lior works again", || node.quorum().subject("lior")["health"] == "ok");
     assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3]);
+    Ok(())
+}
+
+fn on_a_full_disk_each_order_of_the_operator_holds_or_is_refused(stage: &'static Stage) -> Result<(), Unavailable> {
+    let (node, _webhook) = start(stage, STATE, "[subjects.shop]\nkind = 'unit'\nunit = 'shop.service'", scripted)?;
+    node.sh("cp -a /etc/zeta-bft /var/lib/etc && mount --bind /var/lib/etc /etc/zeta-bft").expect_ok();
+    let restart = |how: &str| {
+        node.sh(how).expect_ok();
+        node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    };
+    fill(&node);
+
+    for order in ["pause otto", "mode observe", "guard --remove shop"] {
+        let refused = node.sh(&format!("zeta-bft {order}"));
+        assert!(!refused.ok() && refused.err.contains("No space left on device"), "{order}: {refused}");
+    }
+
+    // The hold keeps the crashed service down until it is stopped.
+    node.sh("zeta-bft hold shop --reason test && systemctl kill --signal KILL shop").expect_ok();
+    node.await_until("shop has failed", || node.unit("shop.service").get("ActiveState") == "failed");
+    restart("systemctl stop shop && systemctl restart zeta-bft.target");
+    assert_eq!(node.quorum().view["holds"][0]["subject"], "shop");
+
+    node.ask(&["zeta-bft", "release", "shop"]);
+    restart("systemctl stop zeta-bft.target && systemctl stop zeta-bft-warden && systemctl start zeta-bft.target");
+    node.await_state("shop", "operator");
+    node.holds_for(WATCH, "shop stays stopped", || !node.unit("shop.service").runs());
+    assert_eq!(node.intents("shop"), 0);
+    assert!(!node.file("/var/lib/zeta-bft/warden/stops.json").exists(), "the disk was not full");
     Ok(())
 }

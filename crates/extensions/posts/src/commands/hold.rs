@@ -109,8 +109,10 @@ pub fn end_cooldowns(paths: &Paths, plan: &PostsPlan, subject: Option<&str>) {
 /// Prints `message` if the change to a hold file succeeded. Otherwise turns its error into the command's failure.
 fn report_result(paths: &Paths, result: std::io::Result<()>, message: &str) -> Result<ExitCode, Failure> {
     let dir = layout::holds_dir(paths);
-    result
-        .map_err(|error| Failure::new(format!("cannot write in {}: {error}", dir.display())).hint("run it as root"))?;
+    result.map_err(|error| {
+        let failure = Failure::new(format!("cannot write in {}: {error}", dir.display()));
+        if error.kind() == std::io::ErrorKind::PermissionDenied { failure.hint("run it as root") } else { failure }
+    })?;
     say!("{message}");
     Ok(ExitCode::SUCCESS)
 }
