@@ -32,13 +32,13 @@ pub(super) struct Args {
     #[arg(long, value_name = "TEXT", value_parser = unescape, allow_hyphen_values = true)]
     #[arg(requires = "tcp", conflicts_with_all = ["http", "command"])]
     expect: Option<String>,
-    /// Restart the service also when it answers the probe with an error, such as HTTP 500. Without this, that only pages.
+    /// Restart the service also when it answers the probe with an error, or listens only on other ports. Without this, that only pages.
     #[arg(long, requires = "probe")]
     restart_on_error: bool,
     /// The subject's name [default: from the unit's name].
     #[arg(long, value_parser = |name: &str| PersonaId::new(name).map(|name| SubjectName::wrapper(&name)))]
     name: Option<SubjectName>,
-    /// Stop guarding this service or subject. It keeps running, and its settings stay as comments.
+    /// Stop guarding this service or subject. It keeps running. Its probe is deleted, and other settings become comments.
     #[arg(long, conflicts_with_all = ["probe", "name"])]
     pub(super) remove: bool,
     #[command(flatten)]

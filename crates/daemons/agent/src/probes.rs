@@ -19,7 +19,6 @@ pub(super) mod warnings;
 use super::first_success::FirstSuccessRecord;
 use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
-use moved::Listeners;
 use outcome::{ProbeFailure, ProbeOutcome};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -165,7 +164,6 @@ impl Prober {
         let mut last_failure = None;
         let mut counted_key = None;
         let mut passed_at = Timestamp::ZERO;
-        let mut listeners_at_pass = Listeners::default();
 
         loop {
             let run = self.current_run(&units);
@@ -212,10 +210,10 @@ impl Prober {
             let reloaded_at = units.context(&self.subject).reloaded_at;
             if outcome == ProbeOutcome::Passed {
                 passed_at = began;
-                listeners_at_pass = Listeners::read().await;
             }
-            let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME)
-                || (passed_at >= run.active_since && self.has_moved(&outcome, &listeners_at_pass).await);
+            let may_be_starting = passed_at < run.active_since && began < run.active_since + self.rules.slow_start;
+            let outcome = self.correct_refusal_by_listeners(outcome, &units, may_be_starting).await;
+            let is_unproven = reloaded_at.is_some_and(|at| passed_at < at + RELOAD_TIME);
             let outcome = if is_unproven { outcome.after_reload() } else { outcome };
 
             let outcome = self.correct_failure_by_process_state(outcome, &units, &mut starvation).await;
@@ -258,13 +256,31 @@ impl Prober {
         }
     }
 
-    /// Whether the probe is refused because the service now listens elsewhere.
-    async fn has_moved(&self, outcome: &ProbeOutcome, at_last_pass: &Listeners) -> bool {
+    /// Checks a refused connection against the sockets on which the service listens.
+    async fn correct_refusal_by_listeners(
+        &self,
+        outcome: ProbeOutcome,
+        units: &KnownUnits,
+        may_be_starting: bool,
+    ) -> ProbeOutcome {
         let (ProbeTarget::Http { address, .. } | ProbeTarget::Tcp { address, .. }) = &self.probe.target else {
-            return false;
+            return outcome;
         };
-        matches!(outcome, ProbeOutcome::Failed(ProbeFailure::Dead, _))
-            && at_last_pass.has_moved(address.port(), &Listeners::read().await)
+        if !matches!(outcome, ProbeOutcome::Failed(ProbeFailure::Dead, _)) {
+            return outcome;
+        }
+
+        let mut others = moved::other_addresses(vec![self.unit.clone()], *address).await;
+        // A unit that only groups others has no sockets of its own.
+        if others.is_empty() && units.context(&self.subject).has_no_process {
+            others = moved::other_addresses(units.part_of_units(&self.subject), *address).await;
+        }
+        if others.is_empty() {
+            return outcome;
+        }
+
+        let failure = if may_be_starting { ProbeFailure::NotOpenYet } else { ProbeFailure::Moved };
+        ProbeOutcome::listens_elsewhere(failure, &others)
     }
 
     /// The unit's present run. `None` unless the unit is running, and so can be probed.
@@ -358,7 +374,13 @@ impl Prober {
         let has_only_our_words = match (target, outcome) {
             (ProbeTarget::Http { .. }, _) => true,
             (_, ProbeOutcome::Passed) => last_failure.is_none(),
-            (ProbeTarget::Tcp { .. }, ProbeOutcome::Failed(ProbeFailure::Dead | ProbeFailure::AfterReload, _)) => true,
+            (
+                ProbeTarget::Tcp { .. },
+                ProbeOutcome::Failed(
+                    ProbeFailure::Dead | ProbeFailure::Moved | ProbeFailure::NotOpenYet | ProbeFailure::AfterReload,
+                    _,
+                ),
+            ) => true,
             _ => false,
         };
         let observation = Observation { finding: view.clone(), has_only_our_words, ..Observation::default() };

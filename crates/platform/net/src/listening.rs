@@ -1,8 +1,9 @@
-//! Lists the listening TCP sockets with their owners, through sock_diag(7). That needs no privilege. Unlike
+//! Lists the listening TCP sockets with their cgroups, through sock_diag(7). That needs no privilege. Unlike
 //! `/proc/net/tcp`, it names each socket's cgroup, and does not walk the connections of a busy node.
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto, netlink};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 const MESSAGE_HEADER_BYTES: usize = 16;
 const ATTRIBUTE_HEADER_BYTES: usize = 4;
@@ -20,17 +21,8 @@ const TCP_LISTEN: u32 = 10;
 /// A listening TCP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The bytes of its IP address. An IPv4 address is followed by zeros.
-    pub address: [u8; 16],
-    pub port: u16,
-    pub owner: Owner,
-}
-
-/// Who opened a socket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner {
-    pub uid: u32,
-    /// Each run of a unit has its own cgroup. `None` before Linux 5.9.
+    pub address: SocketAddr,
+    /// The ID of the cgroup in which the socket was opened. `None` before Linux 5.9.
     pub cgroup: Option<u64>,
 }
 
@@ -56,7 +48,7 @@ fn listeners_of(family: AddressFamily) -> io::Result<Vec<Listener>> {
         while !messages.is_empty() {
             let (kind, body) = take_message(&mut messages).ok_or(io::ErrorKind::InvalidData)?;
             match kind {
-                SOCK_DIAG_BY_FAMILY => listeners.extend(parse_listener(body)),
+                SOCK_DIAG_BY_FAMILY => listeners.extend(parse_listener(family, body)),
                 NLMSG_DONE => return Ok(listeners),
                 _ => return Err(io::ErrorKind::Unsupported.into()),
             }
@@ -87,10 +79,14 @@ fn take_message<'a>(messages: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
     Some((kind, body))
 }
 
-fn parse_listener(body: &[u8]) -> Option<Listener> {
-    let uid = u32::from_ne_bytes(bytes_at(body, 64)?);
-    let owner = Owner { uid, cgroup: find_cgroup(body.get(SOCKET_BYTES..)?) };
-    Some(Listener { address: bytes_at(body, 8)?, port: u16::from_be_bytes(bytes_at(body, 4)?), owner })
+fn parse_listener(family: AddressFamily, body: &[u8]) -> Option<Listener> {
+    let ip = if family == AddressFamily::INET {
+        IpAddr::from(bytes_at::<4>(body, 8)?)
+    } else {
+        IpAddr::from(bytes_at::<16>(body, 8)?)
+    };
+    let port = u16::from_be_bytes(bytes_at(body, 4)?);
+    Some(Listener { address: SocketAddr::new(ip, port), cgroup: find_cgroup(body.get(SOCKET_BYTES..)?) })
 }
 
 fn find_cgroup(mut attributes: &[u8]) -> Option<u64> {
@@ -114,14 +110,13 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn each_of_many_listeners_is_found_with_its_user() {
+    fn each_of_many_listeners_is_found() {
         let sockets: Vec<_> = (0..200).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let found = listeners().unwrap();
 
         for socket in &sockets {
-            let port = socket.local_addr().unwrap().port();
-            let is_it = |listener: &&Listener| listener.port == port && listener.address[..4] == [127, 0, 0, 1];
-            assert_eq!(found.iter().find(is_it).unwrap().owner.uid, rustix::process::geteuid().as_raw());
+            let address = socket.local_addr().unwrap();
+            assert!(found.iter().any(|listener| listener.address == address), "{address}");
         }
     }
 }

@@ -3,6 +3,7 @@
 mod first_node;
 
 use first_node::{
+    an_nginx_that_drops_the_probed_port_pages_and_is_restarted_only_on_request,
     the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
     the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes,
 };
@@ -15,6 +16,7 @@ super::tests! {
     installing_the_package_and_running_init_starts_a_committee,
     the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
     the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes,
+    an_nginx_that_drops_the_probed_port_pages_and_is_restarted_only_on_request,
     the_command_that_init_and_doctor_print_turns_the_personas_off,
     turning_a_persona_off_resolves_its_page,
     an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it,

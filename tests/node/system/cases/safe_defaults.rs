@@ -69,7 +69,7 @@ fn a_service_that_may_be_the_operators_work_pages_and_is_not_restarted(
     await_page(&node, "db", "would also restart migrate, which is held");
     await_page(&node, "forking", "its unit was not stopped");
     await_page(&node, "moving", "has not passed since a reload");
-    await_page(&node, "signalled", "reload");
+    await_page(&node, "signalled", "listens on 127.0.0.1:8091");
     await_page(&node, "paused", "kill -CONT");
     await_page(&node, "disabled", "its unit is disabled");
     node.holds_for(WATCH, "nothing is restarted", || {

@@ -1,8 +1,13 @@
 //! The result of one probe, and what a failure shows about the service.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_backend::starvation::ProcessCondition;
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
+
+/// How many of a service's other addresses a failure names.
+const MAX_ADDRESSES: usize = 4;
 
 /// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::safe_line` for
 /// display.
@@ -19,13 +24,17 @@ pub(super) enum ProbeOutcome {
 pub(super) enum ProbeFailure {
     /// The connection is refused, or a process of the service is gone or stopped by a signal.
     Dead,
+    /// The connection is refused, but the service listens on another address.
+    Moved,
+    /// [`Self::Moved`], in a run that is young and has not passed yet. A service may open its ports one by one.
+    NotOpenYet,
     /// A time-out, or a connection that ends without a valid answer. The service may hang, or only be busy.
     Silent,
     /// The service answers with an error status, or with a TCP reply that lacks the expected text.
     Unavailable,
     /// A command failed without waiting, which it does for a dead service and for a busy one.
     Unclear,
-    /// [`Self::Dead`] or [`Self::Unclear`], with no pass since a reload, which may have moved the service to another port.
+    /// A refusal or [`Self::Unclear`], with no pass since a reload, which may have moved the service to another port.
     AfterReload,
     /// Silence while the service could not run.
     Starved,
@@ -36,12 +45,20 @@ impl ProbeOutcome {
         Self::Failed(ProbeFailure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
     }
 
+    /// A refused connection to a service that listens on `addresses`.
+    pub(super) fn listens_elsewhere(failure: ProbeFailure, addresses: &BTreeSet<SocketAddr>) -> Self {
+        let named = Vec::from_iter(addresses.iter().take(MAX_ADDRESSES).map(ToString::to_string)).join(", ");
+        let more = if addresses.len() > MAX_ADDRESSES { " and more" } else { "" };
+        Self::Failed(failure, format!("refused, but the service listens on {named}{more}"))
+    }
+
     /// The outcome as it counts if the probe has not passed since a reload.
     pub(super) fn after_reload(self) -> Self {
         match self {
-            Self::Failed(ProbeFailure::Dead | ProbeFailure::Unclear, error) => {
-                Self::Failed(ProbeFailure::AfterReload, error)
-            }
+            Self::Failed(
+                ProbeFailure::Dead | ProbeFailure::Moved | ProbeFailure::NotOpenYet | ProbeFailure::Unclear,
+                error,
+            ) => Self::Failed(ProbeFailure::AfterReload, error),
             outcome => outcome,
         }
     }
@@ -52,7 +69,14 @@ impl ProbeOutcome {
         let starved = |error: String, why: &str| Self::Failed(ProbeFailure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
             (
-                Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent | ProbeFailure::AfterReload, error),
+                Self::Failed(
+                    ProbeFailure::Unclear
+                    | ProbeFailure::Silent
+                    | ProbeFailure::Moved
+                    | ProbeFailure::NotOpenYet
+                    | ProbeFailure::AfterReload,
+                    error,
+                ),
                 ProcessCondition::Stopped,
             ) => Self::Failed(ProbeFailure::Dead, error),
             (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Stuck) => {

@@ -39,6 +39,10 @@ pub(super) enum ProbeStatus {
     NeverPassed,
     /// The failure threshold is reached, but the probe has not passed since a reload, so it may be out of date.
     NotSinceReload,
+    /// The failure threshold is reached, but the service listens on another address.
+    Moved,
+    /// The same, while the service may still be starting.
+    NotOpenYet,
     Unable,
 }
 
@@ -89,9 +93,11 @@ impl FailureStreak {
         self.silent_since = match outcome {
             ProbeOutcome::Failed(ProbeFailure::Silent | ProbeFailure::Starved, _) => self.silent_since.or(Some(began)),
             ProbeOutcome::Passed | ProbeOutcome::Failed(ProbeFailure::Unavailable | ProbeFailure::Unclear, _) => None,
-            ProbeOutcome::Failed(ProbeFailure::Dead | ProbeFailure::AfterReload, _) | ProbeOutcome::Unable(_) => {
-                self.silent_since
-            }
+            ProbeOutcome::Failed(
+                ProbeFailure::Dead | ProbeFailure::Moved | ProbeFailure::NotOpenYet | ProbeFailure::AfterReload,
+                _,
+            )
+            | ProbeOutcome::Unable(_) => self.silent_since,
         };
 
         let status = match (outcome, excused) {
@@ -114,7 +120,13 @@ impl FailureStreak {
             ProbeFailure::Starved => Some(ProbeStatus::Starved),
             ProbeFailure::AfterReload => Some(ProbeStatus::NotSinceReload),
             ProbeFailure::Dead | ProbeFailure::Silent => None,
-            ProbeFailure::Unavailable | ProbeFailure::Unclear if self.rules.restarts_on_error => None,
+            ProbeFailure::Unavailable | ProbeFailure::Unclear | ProbeFailure::Moved | ProbeFailure::NotOpenYet
+                if self.rules.restarts_on_error =>
+            {
+                None
+            }
+            ProbeFailure::Moved => Some(ProbeStatus::Moved),
+            ProbeFailure::NotOpenYet => Some(ProbeStatus::NotOpenYet),
             ProbeFailure::Unavailable => Some(ProbeStatus::Unavailable),
             ProbeFailure::Unclear => Some(ProbeStatus::Unclear),
         };
@@ -153,10 +165,10 @@ impl ProbeStatus {
             Self::Unclear => (Verdict::Down, Some(FaultClass::Broken), Reason::CannotSee),
             Self::Starved => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::HostInDoubt),
             Self::Starting => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::Grace),
-            Self::JobPending | Self::Failing(_) | Self::Silent(_) => {
+            Self::JobPending | Self::Failing(_) | Self::Silent(_) | Self::NotOpenYet => {
                 (Verdict::Unknown, Some(FaultClass::Unknown), Reason::ProbeFailed)
             }
-            Self::NeverPassed | Self::NotSinceReload => {
+            Self::NeverPassed | Self::NotSinceReload | Self::Moved => {
                 (Verdict::Unknown, Some(FaultClass::Unknown), Reason::WantsHuman)
             }
             Self::Unable => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::CannotSee),
@@ -168,10 +180,11 @@ impl ProbeStatus {
         match self {
             Self::Passing => "passing",
             Self::Starting => "starting",
-            Self::JobPending | Self::Failing(_) | Self::Silent(_) => "failing",
+            Self::JobPending | Self::Failing(_) | Self::Silent(_) | Self::NotOpenYet => "failing",
             Self::Broken | Self::Unavailable | Self::Unclear => "broken",
             Self::Starved => "starved",
             Self::NeverPassed | Self::NotSinceReload => "never-passed",
+            Self::Moved => "moved",
             Self::Unable => "cannot-run",
         }
     }
@@ -205,6 +218,14 @@ impl ProbeStatus {
                 "The probe has not passed since a reload, so it causes no restart. If the service has \
                 moved to another port, give it a new probe."
                     .into()
+            }
+            Self::Moved => {
+                "The service has closed the probed port and listens on another, so it is not restarted. If that is \
+                intended, give it a new probe. Otherwise restart it."
+                    .into()
+            }
+            Self::NotOpenYet => {
+                "The service has not opened the probed port since it started, but listens on another.".into()
             }
             Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),
         }

@@ -1,6 +1,6 @@
 //! Tests probes against real sockets and processes, and tests how their outcomes are counted.
 
-use super::outcome::ProbeFailure::{self, Dead, Silent, Starved, Unavailable, Unclear};
+use super::outcome::ProbeFailure::{self, Dead, Moved, NotOpenYet, Silent, Starved, Unavailable, Unclear};
 use super::*;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -150,6 +150,8 @@ fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
         (Silent, ProcessCondition::Running, Silent),
         (Silent, ProcessCondition::Stopped, Dead),
         (Unclear, ProcessCondition::Stopped, Dead),
+        (Moved, ProcessCondition::Stopped, Dead),
+        (Moved, ProcessCondition::Running, Moved),
         (Unclear, ProcessCondition::Running, Unclear),
         (Unclear, starved, Unclear),
         (Dead, starved, Dead),
@@ -244,6 +246,8 @@ fn a_restart_needs_a_whole_series_of_failures_that_suggest_one() {
     for (failure, expected, with_written_ladder) in [
         (Unavailable, ProbeStatus::Unavailable, ProbeStatus::Broken),
         (Unclear, ProbeStatus::Unclear, ProbeStatus::Broken),
+        (Moved, ProbeStatus::Moved, ProbeStatus::Broken),
+        (NotOpenYet, ProbeStatus::NotOpenYet, ProbeStatus::Broken),
         (Starved, ProbeStatus::Starved, ProbeStatus::Starved),
     ] {
         let busy = Event::Fail(failure);

@@ -6,7 +6,7 @@ use crate::operator_key::move_operator_key;
 use crate::packages;
 use serde_json::Value;
 use testkit::system::lab::{Unavailable, await_lasting};
-use testkit::system::node::{Node, PATIENCE};
+use testkit::system::node::{Node, PATIENCE, WATCH};
 use testkit::system::outcomes::setup;
 use testkit::system::stage::{self, Stage};
 
@@ -96,4 +96,42 @@ fn complaints(node: &Node) -> Vec<Value> {
         .filter(|found| !["kernel", "clock", "disk"].iter().any(|group| found["group"] == *group))
         .map(|found| found["id"].clone())
         .collect()
+}
+
+pub(super) fn an_nginx_that_drops_the_probed_port_pages_and_is_restarted_only_on_request(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = fresh_node(stage)?;
+    node.sh("set -e; cd /etc/nginx; rm conf.d/ntfy.conf
+        echo 'server { listen 443 ssl; include snippets/snakeoil.conf; }' >conf.d/tls.conf; systemctl restart nginx")
+        .expect_ok();
+    let ntfy = setup::listen_in(&node)?;
+    paste_readme(&node, &ntfy.url(""));
+    let set_probe_key = |key: &str| {
+        let edit = format!("sed -i '/^.subjects.nginx.probe/a {key}' /etc/zeta-bft/node.toml && zeta-bft mode act");
+        node.exec_within(PATIENCE * 3, &["sh", "-c", &edit]).expect_ok();
+    };
+    set_probe_key(r#"interval = "1s"\ngrace = "0s"\nslow_start = "0s""#);
+    node.await_lasting("nginx works", || node.quorum().subject("nginx")["health"] == "ok");
+
+    node.sh("rm /etc/nginx/sites-enabled/default && nginx -s reload").expect_ok();
+    let page = || {
+        ntfy.requests()
+            .into_iter()
+            .map(|request| request.ntfy_text())
+            .find(|text| text.contains("closed the probed port"))
+    };
+    node.await_until("the page", || page().is_some());
+    let page = page().unwrap();
+    println!("{page}");
+    assert!(page.contains("127.0.0.1:80") && page.contains("listens on 0.0.0.0:443"), "{page}");
+
+    // No agent has seen this run of nginx pass its probe.
+    node.ask(&["systemctl", "restart", "nginx", "zeta-bft.target"]);
+    node.await_until("the finding", || node.sh("zeta-bft explain nginx").out.contains("closed the probed port"));
+    node.holds_for(WATCH, "nginx is not restarted", || node.intents("nginx") == 0);
+
+    set_probe_key("restart_on_error = true");
+    node.await_until("nginx is restarted", || node.intents("nginx") > 0);
+    Ok(())
 }
