@@ -7,8 +7,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use zeta_bft_cli::error::Failure;
+use zeta_bft_cli::escape;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
@@ -58,8 +61,19 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
     let text = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
     let _ = match process {
         Some(process) => text.event_format(brief_log::BriefFormat { process }).try_init(),
-        None => text.with_ansi(use_colour).try_init(),
+        None => text.with_ansi(use_colour).fmt_fields(EscapedFields).try_init(),
     };
+}
+
+/// Formats an event's message and fields for the text log, which may go to a terminal.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::for_terminal(&text, Terminal::PIPE))
+    }
 }
 
 /// The filter in `RUST_LOG`, or `info` if that is unset, empty or invalid.

@@ -496,7 +496,7 @@ k3s checks
       no action: it has just started
 
 Timeline
-  2026-11-23T15:00:00Z  certified\u{fffd}[2J
+  2026-11-23T15:00:00Z  certified\\u001b[2J
 ";
         let head = render_conclusion(&explanation, &report, &[], Terminal::PIPE);
         let ticks = LastTicks::default();

@@ -105,7 +105,7 @@ SUBJECT  HEALTH   REPAIR  PID   BUDGET  LIOR  OTTO     VERA
 lior     unknown  held    -     4       -     CRASH    -
 vera     unknown  idle    4711  5       up    blocked  -
 
-lior is held by uid 0 until released: upgrade\u{fffd}[31m
+lior is held by uid 0 until released: upgrade\\u001b[31m
 
 vera: last repair: restart, ran, at 2026-11-23T14:00:00Z (episode 3.1)
 ";

@@ -57,7 +57,7 @@ fn a_tick_is_listed_with_totals_and_limits_and_shown_whole() {
     let long = "x".repeat(400);
     let cli = format!(
         r#"
-printf '%s\n' '{{"type":"assistant","message":{{"content":[{{"type":"tool_use","id":"1","name":"Bash","input":{{"command":"make {long} END"}}}}]}}}}'
+printf '%s\n' '{{"type":"assistant","message":{{"content":[{{"type":"tool_use","id":"1","name":"Bash","input":{{"command":"make {long} END #\r ls \u202e"}}}}]}}}}'
 printf '%s\n' '{{"type":"user","message":{{"content":[{{"type":"tool_result","tool_use_id":"1","content":"\u001b[2Jone\nK3S_TOKEN=s3cret"}}]}}}}'
 printf '%s\n' '{{"type":"result","subtype":"success","result":"Built.\nAll is well.","total_cost_usd":0.25,"usage":{{"input_tokens":7}}}}'
 "#
@@ -71,7 +71,7 @@ printf '%s\n' '{{"type":"result","subtype":"success","result":"Built.\nAll is we
 
         let listed: Value = serde_json::from_str(&node.ask(&["ticks", "otto", "--json"])).unwrap();
         let whole = node.ask(&["ticks", "otto", listed["ticks"][0]["id"].as_str().unwrap()]);
-        let call = format!("1. Bash: ok\n  > make {long} END\n    one\n    K3S_TOKEN=[masked]\n");
+        let call = format!("1. Bash: ok\n  > make {long} END #\\r ls \\u202e\n    one\n    K3S_TOKEN=[masked]\n");
         assert!(whole.contains(&call) && whole.ends_with("Answer:\n  Built.\n  All is well.\n"), "{whole}");
         assert_eq!(node.run(&["ticks", "otto", "abc"]).status.code(), Some(1));
 

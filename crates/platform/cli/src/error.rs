@@ -1,6 +1,7 @@
 //! Formats a command's failure for the terminal: the error, its causes and a hint. Typed errors from lower layers are
 //! wrapped in [`Failure`].
 
+use super::escape;
 use super::terminal::{Terminal, Tone};
 use std::fmt;
 use std::io::Write as _;
@@ -41,7 +42,11 @@ impl Failure {
         }
 
         let terminal = Terminal::stderr();
-        let text = self.to_string().replacen("error", &terminal.paint(Tone::Bad, "error"), 1);
+        let text = escape::for_terminal(&self.to_string(), Terminal::PIPE).replacen(
+            "error",
+            &terminal.paint(Tone::Bad, "error"),
+            1,
+        );
         // A line with ` | ` is part of a file excerpt. Do not wrap it, because it must stay aligned with the error
         // marker below it.
         let fit = |line: &str| if line.contains(" | ") { line.to_owned() } else { terminal.wrap_lines(line) };

@@ -1,6 +1,10 @@
-//! Writes a command's output. A closed pipe is not an error.
+//! Writes a command's output, [escaped](escape) for a terminal. A closed pipe is not an error.
+
+pub use crate::escape::one_line as replace_controls;
 
 use crate::error::Failure;
+use crate::escape;
+use crate::terminal::Terminal;
 use std::io::Write as _;
 
 /// Prints a line to standard output; see [`say()`].
@@ -23,34 +27,19 @@ pub fn print(text: &str) -> Result<(), Failure> {
 /// Prints to standard output. Returns false if the reader has closed the pipe.
 pub fn print_if_open(text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(escape::for_terminal(text, Terminal::stdout()).as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Prints a progress line. Write errors are ignored, so that the work continues.
+/// Prints a progress line, without colour. Write errors are ignored, so that the work continues.
 pub fn say(mut writer: impl std::io::Write, line: std::fmt::Arguments<'_>) {
-    let _ = writer.write_fmt(format_args!("{line}\n"));
+    let _ = writer.write_all(escape::for_terminal(&format!("{line}\n"), Terminal::PIPE).as_bytes());
 }
 
 /// Serialises a value as one line of JSON that is safe to print on a terminal.
 pub fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
-    let mut line = String::new();
-    for c in serde_json::to_string(value)?.chars() {
-        // Escape characters that JSON allows unescaped but a terminal would interpret. The JSON stays valid, because
-        // such characters occur only inside strings.
-        if c.is_control() || zeta_bft_untrusted::is_invisible(c) {
-            line += &format!("\\u{:04x}", u32::from(c));
-        } else {
-            line.push(c);
-        }
-    }
-    Ok(line + "\n")
-}
-
-/// Replaces control characters, so that untrusted text is safe to print on a terminal.
-pub fn replace_controls(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    Ok(escape::one_line(&serde_json::to_string(value)?) + "\n")
 }

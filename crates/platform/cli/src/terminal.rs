@@ -8,6 +8,7 @@ const DEFAULT_WIDTH: usize = 80;
 /// A narrower terminal is treated as this wide.
 const MIN_WIDTH: usize = 40;
 const COLUMN_GAP: &str = "  ";
+const RESET: &str = "\x1b[0m";
 
 /// The width and colour settings of one output stream.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +28,15 @@ pub enum Tone {
 }
 
 impl Tone {
+    const fn sequence(self) -> &'static str {
+        match self {
+            Self::Good => "\x1b[32m",
+            Self::Warning => "\x1b[33m",
+            Self::Bad => "\x1b[1;31m",
+            Self::Heading => "\x1b[1m",
+        }
+    }
+
     /// Chooses the tone for a word that names a health, state, verdict or outcome.
     fn for_status_word(word: &str) -> Option<Self> {
         match word {
@@ -48,6 +58,11 @@ impl Terminal {
     /// A terminal of this width, without colour.
     pub const fn without_colour(width: usize) -> Self {
         Self { width: Some(width), colour: false }
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn with_colour(width: usize) -> Self {
+        Self { width: Some(width), colour: true }
     }
 
     pub fn stdout() -> Self {
@@ -87,13 +102,16 @@ impl Terminal {
 
     /// Colours `text` for `tone` with ANSI escape codes, if this stream has colour.
     pub fn paint(self, tone: Tone, text: &str) -> String {
-        let code = match tone {
-            Tone::Good => "32",
-            Tone::Warning => "33",
-            Tone::Bad => "1;31",
-            Tone::Heading => "1",
-        };
-        if self.colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
+        if self.colour { format!("{}{text}{RESET}", tone.sequence()) } else { text.to_owned() }
+    }
+
+    /// The sequence at the start of `text`, if [`Self::paint`] could have written it.
+    pub(crate) fn leading_colour(self, text: &str) -> Option<&'static str> {
+        if !self.colour {
+            return None;
+        }
+        let colours = [Tone::Good, Tone::Warning, Tone::Bad, Tone::Heading].map(Tone::sequence);
+        colours.into_iter().chain([RESET]).find(|sequence| text.starts_with(sequence))
     }
 
     /// Colours a word such as `healthy` or `failed` by its meaning.
