@@ -8,6 +8,7 @@ use zeta_bft_config::loaded;
 use zeta_bft_config::problems::k3s_directories;
 use zeta_bft_config::wrapper::{WrapperSettings, persona_footprints};
 use zeta_bft_config::{Settings, fallback};
+use zeta_bft_core::protocol::own_text::TextReader;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
@@ -28,7 +29,8 @@ pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 pub(super) const BRIEF_EVIDENCE: EvidenceCollector = |paths, view, subject, has_own_text, limit| {
     Box::pin(async move {
         let overview = client::with_timeout(limit, client::fetch_overview(&paths)).await.unwrap_or_default();
-        let problems = overview.with_own_text_of(|name| has_own_text && name == subject.name).problems;
+        let reader = if has_own_text { TextReader::only([subject.name.as_str()]) } else { TextReader::Anyone };
+        let problems = overview.for_reader(&reader).problems;
         let listed = ListedSubject { view: &view, problems: &problems, subject: &subject };
         let response =
             SubjectReport::collect(ReportAudience::Brief { has_own_text }, &paths, listed, limit).await.response;

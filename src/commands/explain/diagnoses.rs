@@ -3,6 +3,7 @@
 use zeta_bft_cli::output::replace_controls;
 use zeta_bft_cli::terminal::{Terminal, Tone};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::own_text::TextReader;
 use zeta_bft_diagnosis::store;
 use zeta_bft_diagnosis::summary::DiagnosisSummary;
 use zeta_bft_host::clock;
@@ -31,7 +32,7 @@ impl Diagnoses {
         present: Option<HealthAssessment>,
         since_ms: Option<u64>,
     ) -> Self {
-        let mut summaries = store::read(paths);
+        let mut summaries = store::read(paths, &TextReader::Operator);
         summaries.retain(|summary| summary.subject == subject);
         if present.is_none() {
             summaries.retain(|summary| summary.episode == episode);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tonic::Code;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::terminal::Terminal;
+use zeta_bft_core::protocol::own_text::TextReader;
 use zeta_bft_diagnosis::store;
 use zeta_bft_diagnosis::summary::{DiagnosisState, DiagnosisSummary};
 use zeta_bft_host::clock;
@@ -72,7 +73,10 @@ fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: boo
 
     while clock::now() < deadline.min(listed_at + ORDER_TIMEOUT) {
         std::thread::sleep(POLL_INTERVAL);
-        let Some(summary) = store::read(paths).into_iter().find(|summary| summary.id == id) else { continue };
+        let Some(summary) = store::read(paths, &TextReader::Operator).into_iter().find(|summary| summary.id == id)
+        else {
+            continue;
+        };
         if matches!(summary.state, DiagnosisState::Done | DiagnosisState::NotAsked) {
             return Some(summary);
         }

@@ -87,6 +87,11 @@ fn check_and_queue_line(
         Err(error) => return checker.report_fault(what, format!("not a line of `history --json`: {error}")),
     };
 
+    if zeta_bft_status::receipts::has_hidden_text(&entry) {
+        return checker
+            .report_fault(what, "it is not signed, because text in it is hidden; export the history as root");
+    }
+
     let intent = entry.intent.as_ref().and_then(|text| decode_receipt(checker, what, text));
     let end = decode_receipt(checker, what, &entry.receipt);
     let has_invalid_intent = entry.intent.is_some() && intent.is_none();

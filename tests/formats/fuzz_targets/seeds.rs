@@ -195,9 +195,15 @@ pub(crate) fn good_files() -> Vec<(&'static str, Vec<u8>)> {
     let (journal, receipts) = repaired(false);
     let mut shown = Receipts::default();
     receipts.iter().for_each(|receipt| shown.insert(receipt.clone()));
-    let history: String = zeta_bft_status::receipts::ended_entries(&shown, 0, u64::MAX, |_| true)
-        .map(|entry| serde_json::to_string(&entry).expect("a line") + "\n")
-        .collect();
+    let history: String = zeta_bft_status::receipts::ended_entries(
+        &shown,
+        0,
+        u64::MAX,
+        &zeta_bft_core::protocol::own_text::TextReader::Operator,
+        |_| true,
+    )
+    .map(|entry| serde_json::to_string(&entry).expect("a line") + "\n")
+    .collect();
     let head = CompactedHead(JournalHead { seq: 7, ..JournalHead::default() });
     vec![
         ("journal", journal),

@@ -75,7 +75,7 @@ fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit()
 
     await_lines(&node, "pages", 1);
     await_explained(&node, &["Waiting for vera to answer"]);
-    assert!(!read(&node, "run/warden/diagnoses.json").contains("It is empty."), "vera could read otto's answer");
+    assert!(!node.ask(&["explain", "lior", "--json"]).contains("It is empty."), "vera could read otto's answer");
     node.replace_warden();
     std::fs::write(node.file("go"), "").unwrap();
 
@@ -87,7 +87,7 @@ fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit()
         assert!(update.contains(part), "no `{part}` in {update}");
     }
     assert!(!update.contains("| Next step"), "{update}");
-    assert_only_the_owner_sees_the_quotes(&node);
+    assert_only_the_owner_sees_the_answers(&node);
 
     node.wait_until(PATIENCE, "a repeat keeps the answers", || read(&node, "pages").contains("It is empty."));
     await_lines(&node, "pages", lines_in(&node.file("pages")) + 1);
@@ -104,18 +104,19 @@ fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit()
     assert_eq!(lines_in(&node.file("asked")), 4);
 }
 
-fn assert_only_the_owner_sees_the_quotes(node: &Node) {
+fn assert_only_the_owner_sees_the_answers(node: &Node) {
     let explained = json_of(node, &["explain", "lior", "--json"]);
     assert_eq!(explained["diagnoses"][0]["answers"][0]["evidence"], json!([QUOTE]));
     assert!(!explained["next_step"].to_string().contains("Replace it."));
 
     let ledger = std::fs::metadata(node.file("run/warden/diagnosis-ledger.json")).unwrap();
     assert_eq!(ledger.permissions().mode() & 0o077, 0);
-    assert!(!read(node, "run/warden/diagnoses.json").contains(QUOTE));
+    let has_answer = |text: &str| [QUOTE, "It is empty.", "Replace it."].iter().any(|part| text.contains(part));
+    assert!(!has_answer(&read(node, "run/warden/diagnoses.json")));
 
-    node.wait_until(PATIENCE, "the status page has the answers without quotes", || {
+    node.wait_until(PATIENCE, "the status page says who has answered", || {
         let document = node.get("agent-otto", "/status.json");
-        document.contains("It is empty.") && !document.contains("quotes: ")
+        document.contains("otto (anthropic) says: ") && !has_answer(&document)
     });
 }
 

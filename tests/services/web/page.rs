@@ -160,7 +160,7 @@ fn the_page_shows_the_posts_and_the_fleet() {
 }
 
 #[test]
-fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
+fn a_diagnosis_is_listed_without_the_models_words() {
     let node = committee("[[personas.vera.ladder]]\naction = 'page'\n[diagnosis]\n");
     let error = "Error: the flux capacitor is empty";
     let answer = serde_json::json!({ "cause": MARKUP, "evidence": [error], "next_step": "Run `refill`." });
@@ -168,10 +168,10 @@ fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
     std::fs::write(node.file("error-vera"), error).unwrap();
 
     let mut browser = open(&node);
-    browser.await_text("#diagnoses", MARKUP);
+    browser.await_text("#diagnoses", "sudo zeta-bft explain vera]");
     let shown = browser.text("#diagnoses");
     assert!(shown.contains("Model output, not verified") && !shown.contains(error), "{shown}");
-    assert_eq!(browser.eval("document.querySelectorAll('#diagnoses p *').length"), 0);
+    assert!(!shown.contains(MARKUP) && !shown.contains("refill"), "{shown}");
     assert!(!browser.text("#problems").contains("refill"));
     assert_fits_a_phone(&mut browser, "diagnosis");
 }

@@ -2,7 +2,7 @@
 //!
 //! | File | Readers | Purpose |
 //! |---|---|---|
-//! | `RUN/warden/diagnoses.json` | all | The answers without their quotes. |
+//! | `RUN/warden/diagnoses.json` | all | Who was asked and who has answered, without what the models wrote. |
 //! | `RUN/warden/diagnosis-ledger.json` | warden, root | Everything. It survives a restart even if the disk is full. |
 //! | `STATE/warden/diagnosis-ledger.json` | warden, root | A copy that survives a reboot. |
 
@@ -16,6 +16,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::stored::StoredFile;
+use zeta_bft_published::own_text::TextReader;
 
 const LEDGER_FILE_NAME: &str = "diagnosis-ledger.json";
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -39,22 +40,15 @@ fn durable_file(paths: &Paths) -> StoredFile<VersionedLedger> {
     StoredFile::new(paths.state().join("warden").join(LEDGER_FILE_NAME)).with_max_bytes(MAX_BYTES).no_follow()
 }
 
-/// The recent diagnoses without their quotes, oldest first.
-pub fn read_public(paths: &Paths) -> Vec<DiagnosisSummary> {
-    without_expired(public_file(paths).read().unwrap_or_default())
-}
-
-/// The recent diagnoses, oldest first. They have their quotes if this user may read them.
-pub fn read(paths: &Paths) -> Vec<DiagnosisSummary> {
-    match private_file(paths).read() {
-        Ok(VersionedLedger::V1(ledger)) => without_expired(summary::visible_summaries(&ledger)),
-        Err(_) => read_public(paths),
-    }
-}
-
-fn without_expired(mut summaries: Vec<DiagnosisSummary>) -> Vec<DiagnosisSummary> {
-    summaries.retain(|summary| !summary.has_expired(clock::unix_ms()));
-    summaries
+/// The recent diagnoses, oldest first. They have what the models wrote only if both `reader` and this process's user
+/// may read it.
+pub fn read(paths: &Paths, reader: &TextReader) -> Vec<DiagnosisSummary> {
+    let summaries = match private_file(paths).read() {
+        Ok(VersionedLedger::V1(ledger)) => summary::visible_summaries(&ledger),
+        Err(_) => public_file(paths).read().unwrap_or_default(),
+    };
+    let recent = summaries.into_iter().filter(|summary| !summary.has_expired(clock::unix_ms()));
+    recent.map(|summary| summary.for_reader(reader)).collect()
 }
 
 /// Removes what an earlier warden published, because `[diagnosis]` is now off.
@@ -86,8 +80,8 @@ pub(crate) fn load(paths: &Paths) -> InquiryLedger {
 ///
 /// The requests come last, so that no model is asked before the question has been counted.
 pub(crate) fn publish(paths: &Paths, ledger: &InquiryLedger, time_limit: Duration) -> io::Result<()> {
-    public_file(paths)
-        .write(&summary::visible_summaries(ledger).into_iter().map(DiagnosisSummary::without_quotes).collect())?;
+    let public = summary::visible_summaries(ledger).into_iter().map(|summary| summary.for_reader(&TextReader::Anyone));
+    public_file(paths).write(&public.collect())?;
     private_file(paths).write(&VersionedLedger::V1(ledger.clone()))?;
     request::requests_file(paths).write(&ledger.open_requests(time_limit))
 }

@@ -1,4 +1,4 @@
-//! An inquiry as the operator sees it: in `explain`, on the status page and in a page.
+//! An inquiry as the operator sees it: in `explain` and in a page. Others see only who has answered.
 
 use crate::inquiry::{Inquiry, InquiryStage};
 use crate::ledger::{DAY_MS, InquiryLedger, InquiryRefusal};
@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeta_bft_paging::notice::{SEPARATOR, format_rfc3339};
 use zeta_bft_published::opinion::{self, Diagnosis, ModelReply, Opinion};
+use zeta_bft_published::own_text::{self, TextReader};
 use zeta_bft_untrusted as untrusted;
 
 const RECURRED: &str = "These answers are about an earlier fault with the same error";
@@ -76,9 +77,26 @@ impl DiagnosisSummary {
         }
     }
 
+    /// Hides what the models wrote, unless `reader` may read the subject's own text.
     #[must_use]
-    pub(crate) fn without_quotes(mut self) -> Self {
-        diagnoses_mut(&mut self.opinions).for_each(|diagnosis| diagnosis.evidence.clear());
+    pub(crate) fn for_reader(mut self, reader: &TextReader) -> Self {
+        for Opinion { persona, reply, vendor: _ } in &mut self.opinions {
+            match reply {
+                ModelReply::Diagnosed(Diagnosis { cause, evidence, next_step, lines: _ }) => {
+                    if !reader.may_read(&self.subject) {
+                        *cause = own_text::hidden(&self.subject);
+                        evidence.clear();
+                        next_step.clear();
+                    }
+                }
+                // This can be the error line of the persona's CLI.
+                ModelReply::Failed { why } if !reader.may_read(persona) => *why = own_text::hidden(&self.subject),
+                ModelReply::Failed { .. }
+                | ModelReply::Dropped { .. }
+                | ModelReply::Unknown
+                | ModelReply::OverLimit => {}
+            }
+        }
         self
     }
 
@@ -126,11 +144,6 @@ impl DiagnosisSummary {
             lines.insert(1, RECURRED.to_owned());
         }
 
-        let mut diagnoses = self.opinions.iter().filter_map(|opinion| opinion.reply.diagnosis());
-        let lacks_quotes = diagnoses.any(|diagnosis| diagnosis.evidence.is_empty());
-        if lacks_quotes {
-            lines.push(format!("For the quotes, run `zeta-bft explain {}` as root", self.subject));
-        }
         if !self.by_operator {
             lines.push(self.how_to_ask_again());
         }

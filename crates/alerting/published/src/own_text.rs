@@ -3,19 +3,39 @@
 //! That text is for root, the subject's own user and pages. Everyone else gets our reason for the fault, and
 //! [`hidden`] in place of the text. Personas also get k3s's text, which they need to report on the node.
 
+pub use zeta_bft_core::protocol::own_text::{OwnText, TextReader, hidden};
+
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::runbook::question::ModelQuestion;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::{self, Users};
 
-/// What stands in place of the own text of `subject`.
-pub fn hidden(subject: &str) -> String {
-    format!("[hidden; to see it, run: sudo zeta-bft explain {subject}]")
-}
-
 /// Replaces each of `texts` with [`hidden`].
 pub fn hide<'a>(subject: &str, texts: impl IntoIterator<Item = &'a mut String>) {
     texts.into_iter().for_each(|text| *text = hidden(subject));
+}
+
+/// Replaces the log lines and probe results in `question` with one note that says so. That changes its digest.
+pub fn hide_evidence(question: &mut ModelQuestion) {
+    // Every field is named, so that a new one does not compile until it is either kept or hidden.
+    let ModelQuestion {
+        subject,
+        untrusted,
+        kind: _,
+        unit: _,
+        episode: _,
+        nonce: _,
+        fault: _,
+        reason: _,
+        running: _,
+        exit_status: _,
+        exit_signal: _,
+        tried: _,
+        runbooks: _,
+    } = question;
+    untrusted.truncate(1);
+    hide(subject, untrusted.iter_mut().map(|note| &mut note.text));
 }
 
 /// The users that write pages. Under `up` there are none, because one user runs everything.
@@ -50,6 +70,16 @@ impl OwnTextReaders {
         uid == 0 || uid == rustix::process::geteuid().as_raw() || self.daemon_uids.contains(&uid)
     }
 
+    /// The reader that the user `uid` is.
+    pub fn reader(&self, uid: u32, policy: &Policy) -> TextReader {
+        if self.reads_all(uid) {
+            return TextReader::Operator;
+        }
+        TextReader::only(
+            policy.subjects.keys().map(SubjectName::as_str).filter(|name| self.may_read(uid, policy, name)),
+        )
+    }
+
     /// Whether `uid` may read the text of the subject `name`.
     pub fn may_read(&self, uid: u32, policy: &Policy, name: &str) -> bool {
         let Some(subject) = policy.named(name).ok().and_then(|name| policy.subject(&name)) else {
@@ -80,7 +110,7 @@ mod tests {
         policy.subjects.insert(SubjectName::new("k3s").unwrap(), k3s);
 
         let readers = OwnTextReaders { daemon_uids: vec![70_002] };
-        let readable = |uid| ["otto", "lior", "k3s"].map(|name| readers.may_read(uid, &policy, name));
+        let readable = |uid| ["otto", "lior", "k3s"].map(|name| readers.reader(uid, &policy).may_read(name));
         assert_eq!([0, 70_002].map(readable), [[true; 3]; 2]);
         assert_eq!(readable(70_001), [true, false, true]);
         assert_eq!(readable(70_003), [false; 3]);

@@ -13,7 +13,7 @@ use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
-use zeta_bft_published::own_text;
+use zeta_bft_published::own_text::{self, TextReader};
 
 /// A node's status as the warden shows it: the view of the committee, the problem list, the headline and the counts.
 ///
@@ -45,7 +45,7 @@ impl NodeOverview {
             OverallStatus::Healthy
         };
         view.status = Known(status);
-        view.notes = problems.iter().flat_map(problem_notes).chain(settings_notes(&view).map(str::to_owned)).collect();
+        view.notes = all_notes(&view, &problems);
         Self::from_decided_view(view, problems, results)
     }
 
@@ -110,13 +110,27 @@ impl NodeOverview {
         Self::new(self.view, self.problems, self.results)
     }
 
-    /// Hides the [own text](own_text) of each subject for whose name `may_read` is false.
+    /// Hides the [own text](own_text) that `reader` may not read.
     #[must_use]
-    pub fn with_own_text_of(mut self, may_read: impl Fn(&str) -> bool) -> Self {
-        for Problem { subject, error, .. } in &mut self.problems {
-            if let Some(name) = subject.as_deref().filter(|name| !may_read(name)) {
-                own_text::hide(name, error);
+    pub fn for_reader(mut self, reader: &TextReader) -> Self {
+        let mut has_hidden_repair = false;
+        for Problem { subject, error, repair, prospect, .. } in &mut self.problems {
+            let Some(name) = subject.as_deref().filter(|name| !reader.may_read(name)) else { continue };
+            own_text::hide(name, error);
+
+            if let Some(prospect) = prospect
+                && let Some(public) = prospect.public_repair.take()
+            {
+                if *repair == prospect.repair {
+                    *repair = Some(public.clone());
+                }
+                prospect.repair = Some(public);
+                has_hidden_repair = true;
             }
+        }
+
+        if has_hidden_repair {
+            self.view.notes = all_notes(&self.view, &self.problems);
         }
         self
     }
@@ -182,6 +196,10 @@ fn serialize_view<S: Serializer>(view: &QuorumView, serializer: S) -> Result<S::
 fn deserialize_view<'de, D: Deserializer<'de>>(deserializer: D) -> Result<QuorumView, D::Error> {
     let bytes = BASE64.decode(String::deserialize(deserializer)?.as_bytes()).map_err(de::Error::custom)?;
     QuorumView::decode(&bytes[..]).map_err(de::Error::custom)
+}
+
+fn all_notes(view: &QuorumView, problems: &[Problem]) -> Vec<String> {
+    problems.iter().flat_map(problem_notes).chain(settings_notes(view).map(str::to_owned)).collect()
 }
 
 /// The lines that a problem adds to a view's plain-text `notes`.

@@ -26,6 +26,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::prospect::Instruction;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_outages::OutageSpan;
+use zeta_bft_published::own_text::{OwnText, TextReader};
 
 const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
 /// After this long, an outage that a repair has not ended asks for a person if it lasts.
@@ -37,6 +38,9 @@ pub struct RepairProspect {
     pub(crate) explanation: Option<FaultExplanation>,
     /// The next repair and its time, or why there is none.
     pub(crate) repair: Option<String>,
+    /// `repair` without the subject's own text. `None` if it has none.
+    #[serde(default)]
+    pub(crate) public_repair: Option<String>,
     /// `None` without the core's facts.
     pub(crate) attention: Option<Attention>,
     /// What the operator can do about the repair.
@@ -102,15 +106,21 @@ impl RepairProspect {
     /// Describes the subject's repair from the protocol core's facts: what happens next, the setbacks so far, whether a
     /// person must act, and what to do.
     pub(crate) fn from_facts(context: SubjectContext<'_>, facts: &SubjectFacts) -> Self {
+        let whole = Self::for_reader(context, facts, &TextReader::Operator);
+        let public_repair = Self::for_reader(context, facts, &TextReader::Anyone).repair;
+        Self { public_repair: public_repair.filter(|public| Some(public) != whole.repair.as_ref()), ..whole }
+    }
+
+    fn for_reader(context: SubjectContext<'_>, facts: &SubjectFacts, reader: &TextReader) -> Self {
         let is_step_under_way =
             matches!(facts.next_action, NextAction::Step | NextAction::Slot { .. } | NextAction::Votes { .. });
         let Self { explanation, repair, instruction, .. } = match &facts.planned_repair {
-            Some(plan) if !is_step_under_way => plan::plan_prospect(context, facts, plan),
+            Some(plan) if !is_step_under_way => plan::plan_prospect(context, facts, plan, reader),
             // What systemd shows of the unit says more than the core's next action.
             _ => unit_note::explain_restarting_agent(context, facts)
                 .or_else(|| unit_note::explain_slow_stop(context, facts))
                 .or_else(|| unit_note::explain_pending_job(context, facts))
-                .unwrap_or_else(|| next_action_prospect(context, facts)),
+                .unwrap_or_else(|| next_action_prospect(context, facts, reader)),
         };
 
         let was_datastore_copied =
@@ -127,9 +137,15 @@ impl RepairProspect {
             });
         }
 
-        let setbacks = facts.setbacks.iter().rev().filter_map(|setback| setback_text(facts, &setback.kind));
+        let setbacks = facts.setbacks.iter().rev().filter_map(|setback| setback_text(facts, &setback.kind, reader));
         let repair = setbacks.chain(repair).reduce(|all, next| format!("{all}; {next}"));
-        Self { explanation, repair, attention: Some(needed_attention(context, facts)), instruction }
+        Self {
+            explanation,
+            repair,
+            public_repair: None,
+            attention: Some(needed_attention(context, facts)),
+            instruction,
+        }
     }
 
     /// What the view alone shows, for a subject that the warden has not listed with its prospect.
@@ -156,7 +172,7 @@ impl RepairProspect {
 }
 
 /// Describes what the protocol core will do next for the subject.
-fn next_action_prospect(context: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
+fn next_action_prospect(context: SubjectContext<'_>, facts: &SubjectFacts, reader: &TextReader) -> RepairProspect {
     let name = &facts.name;
     match &facts.next_action {
         NextAction::Nothing => no_repair_prospect(context, facts),
@@ -189,7 +205,9 @@ fn next_action_prospect(context: SubjectContext<'_>, facts: &SubjectFacts) -> Re
             RepairProspect::from_repair_text(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
                 .with_sole_step(progress::history_hint(name.as_str()))
         }
-        NextAction::RunbookApproval { names, because } => runbook_offer_prospect(context, names, because.as_deref()),
+        NextAction::RunbookApproval { names, because, quoted } => {
+            runbook_offer_prospect(context, names, because.as_deref(), quoted, reader)
+        }
         NextAction::NoRepair(obstacle) => obstacles::obstacle_prospect(context, obstacle),
     }
 }
@@ -207,9 +225,19 @@ fn no_repair_prospect(context: SubjectContext<'_>, facts: &SubjectFacts) -> Repa
 }
 
 /// Describes the runbooks that apply but need the operator's approval.
-fn runbook_offer_prospect(context: SubjectContext<'_>, names: &[String], because: Option<&str>) -> RepairProspect {
+fn runbook_offer_prospect(
+    context: SubjectContext<'_>,
+    names: &[String],
+    because: Option<&str>,
+    quoted: &OwnText,
+    reader: &TextReader,
+) -> RepairProspect {
     let runbooks = names.join(" or ");
-    let because = because.map(|because| format!(". {because}")).unwrap_or_default();
+    let mut because = because.map(|because| format!(". {because}")).unwrap_or_default();
+    if !quoted.is_empty() {
+        because = format!("{because} {}", quoted.for_reader(reader, &context.subject.name));
+    }
+
     if context.view.mode == Mode::Observe {
         return RepairProspect::from_repair_text(format!(
             "runbook {runbooks} applies, but this node is in observe mode{because}"
@@ -261,16 +289,19 @@ fn closing_remarks(facts: &SubjectFacts) -> Vec<String> {
     remarks
 }
 
-fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
+fn setback_text(facts: &SubjectFacts, setback: &SetbackKind, reader: &TextReader) -> Option<String> {
+    let shown = |text: &OwnText| text.for_reader(reader, facts.name.as_str());
     Some(match setback {
         SetbackKind::PageStep => "its ladder has reached a page step".to_owned(),
         // The unit's state already shows the stop.
         SetbackKind::Stopped => return None,
-        SetbackKind::Copied { outcome: ActionOutcome::Ok, detail } => format!("its datastore was copied: {detail}"),
-        SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail } => {
-            format!("its datastore may not have been copied: {detail}")
+        SetbackKind::Copied { outcome: ActionOutcome::Ok, detail } => {
+            format!("its datastore was copied: {}", shown(detail))
         }
-        SetbackKind::Copied { detail, .. } => format!("copying its datastore failed: {detail}"),
+        SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail } => {
+            format!("its datastore may not have been copied: {}", shown(detail))
+        }
+        SetbackKind::Copied { detail, .. } => format!("copying its datastore failed: {}", shown(detail)),
         SetbackKind::RunbookFailed { name, why, undo } => {
             let result = match undo {
                 UndoResult::Done => "It was undone".to_owned(),
@@ -278,7 +309,7 @@ fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
                 UndoResult::Interrupted(because) => {
                     format!("Its undo was interrupted, and is not run again because {because}")
                 }
-                UndoResult::Failed(error) => format!("Its undo failed, so {} is held: {error}", facts.name),
+                UndoResult::Failed(error) => format!("Its undo failed, so {} is held: {}", facts.name, shown(error)),
             };
             format!("runbook {name} did not help: {why}. {result}")
         }

@@ -1,5 +1,9 @@
 //! Turns receipts into history entries: one per finished action, with its signed receipts.
 
+mod hiding;
+
+pub use hiding::{entry_for_reader, has_hidden_text};
+
 use super::history_fields::decode_receipt;
 use super::runbooks::record::RunbookRecord;
 use data_encoding::BASE64;
@@ -13,6 +17,7 @@ use zeta_bft_core::wire::v1;
 use zeta_bft_core::wire::{Known, Proto, encode_envelope};
 use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_host::dates::rfc3339_ms;
+use zeta_bft_published::own_text::TextReader;
 
 /// Maximum bytes that protobuf needs for one entry's tag and length.
 const ENTRY_OVERHEAD_BYTES: usize = 8;
@@ -95,13 +100,14 @@ pub fn ended_entries(
     receipts: &Receipts,
     after_seq: u64,
     durable_seq: u64,
+    reader: &TextReader,
     is_wanted: impl Fn(&Receipt) -> bool,
 ) -> impl DoubleEndedIterator<Item = v1::HistoryEntry> {
     receipts
         .end_receipts(after_seq, durable_seq)
         .map(|(_, stored)| stored.decode())
         .filter(move |(receipt, _)| is_wanted(receipt))
-        .map(|end| receipts.build_entry(end))
+        .map(|end| entry_for_reader(receipts.build_entry(end), reader))
 }
 
 /// The newest entries of [`ended_entries`] that fit into `max_bytes` bytes of a message.
@@ -109,10 +115,11 @@ pub fn newest_ended_entries(
     receipts: &Receipts,
     durable_seq: u64,
     max_bytes: usize,
+    reader: &TextReader,
     is_wanted: impl Fn(&Receipt) -> bool,
 ) -> Vec<v1::HistoryEntry> {
     let mut taken = 0;
-    let mut newest: Vec<_> = ended_entries(receipts, 0, durable_seq, is_wanted)
+    let mut newest: Vec<_> = ended_entries(receipts, 0, durable_seq, reader, is_wanted)
         .rev()
         .take_while(|entry| {
             taken += entry.encoded_len() + ENTRY_OVERHEAD_BYTES;

@@ -551,7 +551,7 @@ impl<B: Backend> Engine<B> {
             EngineCall::Paged { topic, headline } => {
                 self.parts.outages.on_page(&topic);
                 if let Some(subject) = topic.subject.and_then(|name| SubjectName::new(&name).ok()) {
-                    self.timelines.add_page(&subject, clock::unix_ms(), topic.cause.as_str(), &headline);
+                    self.timelines.add_page(&subject, clock::unix_ms(), topic.cause.as_str(), headline.into());
                 }
             }
             EngineCall::Watch { agent, watcher } => self.subscribers.watch(agent, watcher),

@@ -22,7 +22,7 @@ use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
-use zeta_bft_published::own_text::OwnTextReaders;
+use zeta_bft_published::own_text::{OwnTextReaders, TextReader};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::{self as inspect, ViewContext, receipts};
@@ -100,7 +100,12 @@ impl Committee {
     }
 
     /// Explains a subject's current state, or the outcome of an episode.
-    fn explain(&self, snapshot: &WardenSnapshot<'_>, subject_or_episode: &str) -> Result<v1::Explanation, Status> {
+    fn explain(
+        &self,
+        snapshot: &WardenSnapshot<'_>,
+        subject_or_episode: &str,
+        reader: &TextReader,
+    ) -> Result<v1::Explanation, Status> {
         let (subject, episode) = match self.policy.named(subject_or_episode) {
             Ok(subject) => (subject, None),
             Err(_) => {
@@ -117,7 +122,7 @@ impl Committee {
         let status = snapshot.view.subjects.iter().find(|status| status.subject == subject);
         let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
         let receipts =
-            receipts::newest_ended_entries(snapshot.receipts, snapshot.durable, MAX_RECEIPT_BYTES, |receipt| {
+            receipts::newest_ended_entries(snapshot.receipts, snapshot.durable, MAX_RECEIPT_BYTES, reader, |receipt| {
                 receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
             });
 
@@ -136,7 +141,7 @@ impl Committee {
         Ok(v1::Explanation {
             subject: self.subject_view(snapshot, &subject),
             summary,
-            timeline: snapshot.timelines.entries(&subject, episode),
+            timeline: snapshot.timelines.entries(&subject, episode, reader),
             receipts,
             ..v1::Explanation::default()
         })
@@ -187,16 +192,21 @@ impl InspectSocket {
         request.subject.as_deref().map(|name| self.committee.find_subject(name)).transpose()
     }
 
+    fn calling_reader<T>(&self, request: &Request<T>) -> TextReader {
+        match calling_process(request) {
+            Ok(caller) => self.readers.reader(caller.uid, &self.committee.policy),
+            Err(_) => TextReader::Anyone,
+        }
+    }
+
     /// Turns an overview into the answer to `request`. The problem list is large, so only a client that asks gets it.
     fn view_encoder(&self, request: &Request<v1::QuorumRequest>) -> impl Fn(NodeOverview) -> v1::QuorumView + use<> {
         let with_problems = request.get_ref().with_problems;
-        let caller = calling_process(request).ok();
-        let readers = self.readers.clone();
-        let policy = Arc::clone(&self.committee.policy);
+        let reader = self.calling_reader(request);
 
         move |overview| {
-            let may_read = |name: &str| caller.is_some_and(|caller| readers.may_read(caller.uid, &policy, name));
-            if with_problems { overview.with_own_text_of(may_read).encode() } else { overview.view }
+            let overview = overview.for_reader(&reader);
+            if with_problems { overview.encode() } else { overview.view }
         }
     }
 }
@@ -228,8 +238,9 @@ impl InspectService for InspectSocket {
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
+        let reader = self.calling_reader(&request);
         let about = request.into_inner().about;
-        self.query(move |committee, snapshot| committee.explain(snapshot, &about)).await?.map(Response::new)
+        self.query(move |committee, snapshot| committee.explain(snapshot, &about, &reader)).await?.map(Response::new)
     }
 
     type HistoryStream = ReplyStream<v1::HistoryEntry>;
@@ -237,7 +248,7 @@ impl InspectService for InspectSocket {
     async fn history(&self, request: Request<v1::HistoryRequest>) -> Result<Response<Self::HistoryStream>, Status> {
         let subject = request.get_ref().subject.as_deref().map(|name| self.committee.find_subject(name)).transpose()?;
         let (entries, receiver) = mpsc::channel(1);
-        tokio::spawn(stream_history(self.mailbox.clone(), subject, entries));
+        tokio::spawn(stream_history(self.mailbox.clone(), subject, self.calling_reader(&request), entries));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
@@ -257,15 +268,17 @@ async fn query_unless_closed<R, T>(replies: &mpsc::Sender<R>, query: impl Future
 async fn stream_history(
     mailbox: Mailbox,
     subject: Option<SubjectName>,
+    reader: TextReader,
     entries: mpsc::Sender<Result<v1::HistoryEntry, Status>>,
 ) {
     let mut last_sent_seq = 0;
     let mut final_seq = None;
     loop {
         let wanted = subject.clone();
+        let reader = reader.clone();
         let queried = mailbox.look(move |snapshot| {
             let final_seq = final_seq.unwrap_or(snapshot.durable);
-            let ended = receipts::ended_entries(snapshot.receipts, last_sent_seq, final_seq, |receipt| {
+            let ended = receipts::ended_entries(snapshot.receipts, last_sent_seq, final_seq, &reader, |receipt| {
                 wanted.as_ref().is_none_or(|wanted| *wanted == receipt.subject)
             });
             (final_seq, ended.take(HISTORY_BATCH).collect::<Vec<_>>())

@@ -74,7 +74,7 @@ use zeta_bft_journal::{Journal, JournalError};
 use zeta_bft_net::grpc::limits::unit_uids;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixServer, refused_processes, serve};
 use zeta_bft_net::http::{self, DaemonHealth, HttpError};
-use zeta_bft_published::own_text::OwnTextReaders;
+use zeta_bft_published::own_text::{OwnTextReaders, TextReader};
 use zeta_bft_status::receipts::{self, Receipts};
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::step_names::StepNames;
@@ -178,7 +178,8 @@ pub async fn run<B: Backend>(
 
     let receipts = recent_receipts(&open.recovered);
     let names = StepNames::new(policy);
-    let steps = receipts::ended_entries(&receipts, 0, u64::MAX, |_| true).map(|step| names.with_display_name(step));
+    let steps = receipts::ended_entries(&receipts, 0, u64::MAX, &TextReader::Operator, |_| true)
+        .map(|step| names.with_display_name(step));
     let (outages, outage_writers) = outages::OutageKeeper::open(paths, read_boot_id()?, policy.timing, steps);
     // The log of outages has now read the file that this task hands over.
     let link = PagerLink {

@@ -104,7 +104,9 @@ pub(super) async fn keep_status_published(settings: Arc<WardenSettings>, mailbox
         }
         if published.as_ref() != Some(&status) {
             let paths = settings.paths.clone();
-            let writing = tokio::task::spawn_blocking(move || runbooks::publish(&paths, &status).map(|()| status));
+            let policy = Arc::clone(&settings.policy);
+            let writing =
+                tokio::task::spawn_blocking(move || runbooks::publish(&paths, &policy, &status).map(|()| status));
             match writing.await.unwrap_or_else(|error| Err(error.into())) {
                 Ok(status) => published = Some(status),
                 Err(error) if log_throttle.say(clock::now()).is_some() => {

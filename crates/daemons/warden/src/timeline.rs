@@ -11,13 +11,16 @@ use zeta_bft_core::protocol::warden::{Refusal, WardenEvent};
 use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_net::v1;
+use zeta_bft_published::own_text::{OwnText, TextReader};
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 enum TimelineEventKind {
     /// A change of repair state, from the first state to the second.
     StateChange(StateName, StateName),
     Vote,
+    /// A page with this headline, which can quote the subject.
+    Page(OwnText),
     Other,
 }
 
@@ -32,6 +35,17 @@ struct TimelineEvent {
 impl TimelineEvent {
     fn state_change(&self) -> Option<(StateName, StateName)> {
         if let TimelineEventKind::StateChange(from, to) = self.kind { Some((from, to)) } else { None }
+    }
+
+    fn text_for_reader(&self, reader: &TextReader, subject: &SubjectName) -> String {
+        match &self.kind {
+            TimelineEventKind::Page(headline) => {
+                format!("{}: {}", self.text, headline.for_reader(reader, subject.as_str()))
+            }
+            TimelineEventKind::StateChange(..) | TimelineEventKind::Vote | TimelineEventKind::Other => {
+                self.text.clone()
+            }
+        }
     }
 }
 
@@ -117,21 +131,29 @@ impl Timelines {
         );
     }
 
-    pub(super) fn add_page(&mut self, subject: &SubjectName, wall_ms: u64, cause: &str, text: &str) {
+    pub(super) fn add_page(&mut self, subject: &SubjectName, wall_ms: u64, cause: &str, headline: OwnText) {
         self.add_unless_repeated(
             subject,
             wall_ms,
-            TimelineEventKind::Other,
-            format!("page ({}): {text}", cause.replace('_', " ")),
+            TimelineEventKind::Page(headline),
+            format!("page ({})", cause.replace('_', " ")),
         );
     }
 
     /// A subject's entries, oldest first, optionally limited to one episode.
-    pub(crate) fn entries(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
+    pub(crate) fn entries(
+        &self,
+        subject: &SubjectName,
+        episode: Option<EpisodeId>,
+        reader: &TextReader,
+    ) -> Vec<v1::TimelineEntry> {
         let entries = self.subjects.get(subject).into_iter().flatten();
         entries
             .filter(|entry| episode.is_none_or(|wanted| entry.episode == Some(wanted)))
-            .map(|entry| v1::TimelineEntry { at: rfc3339_ms(entry.wall_ms), text: entry.text.clone() })
+            .map(|entry| v1::TimelineEntry {
+                at: rfc3339_ms(entry.wall_ms),
+                text: entry.text_for_reader(reader, subject),
+            })
             .collect()
     }
 
@@ -155,7 +177,7 @@ impl Timelines {
         let Some(entries) = self.subjects.get(subject) else { return };
         let episode = entries.back().and_then(|entry| entry.episode);
         let mut since_last_change = entries.iter().rev().take_while(|entry| entry.state_change().is_none());
-        let is_repeated = since_last_change.any(|entry| entry.text == text);
+        let is_repeated = since_last_change.any(|entry| entry.text == text && entry.kind == kind);
         if !is_repeated {
             self.push(subject, TimelineEvent { wall_ms, episode, text, kind });
         }
@@ -174,7 +196,11 @@ impl Timelines {
         // back to the previous state change.
         let cut_index = changes.next().map_or(0, |(index, _)| index + 1);
         let removed = entries.split_off(cut_index);
-        entries.extend(removed.into_iter().filter(|entry| entry.kind == TimelineEventKind::Other));
+        entries.extend(
+            removed
+                .into_iter()
+                .filter(|entry| matches!(entry.kind, TimelineEventKind::Page(_) | TimelineEventKind::Other)),
+        );
         true
     }
 
@@ -271,16 +297,20 @@ mod tests {
         let certified = [vote("vera"), changed(1, Healthy, Suspect), vote("lior"), changed(1, Suspect, Certified)];
         let came_back = [changed(1, Certified, Suspect), changed(1, Suspect, Healthy)];
         certified.iter().chain(&came_back).for_each(|event| timelines.record_event(0, event, None));
-        let told = timelines.entries(&otto(), None);
+        let told = timelines.entries(&otto(), None, &TextReader::Operator);
         assert_eq!(told.len(), 6, "a certified episode is listed in full");
         for _ in 0..1000 {
             for event in [vote("lior"), changed(2, Healthy, Suspect), vote("lior"), changed(2, Suspect, Healthy)] {
                 timelines.record_event(1, &event, None);
             }
         }
-        assert_eq!(timelines.entries(&otto(), None), told);
+        assert_eq!(timelines.entries(&otto(), None, &TextReader::Operator), told);
         certified.iter().for_each(|event| timelines.record_event(2, event, None));
-        assert_eq!(timelines.entries(&otto(), None).len(), 10, "a later certified episode is listed too");
+        assert_eq!(
+            timelines.entries(&otto(), None, &TextReader::Operator).len(),
+            10,
+            "a later certified episode is listed too"
+        );
     }
 
     #[test]
@@ -289,11 +319,12 @@ mod tests {
         for event in [change(1), vote("vera"), vote("lior"), vote("vera"), change(2), vote("vera")] {
             timelines.record_event(0, &event, None);
         }
-        let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
+        let told: Vec<_> =
+            timelines.entries(&otto(), None, &TextReader::Operator).into_iter().map(|entry| entry.text).collect();
         let changed = "idle → suspect (an agent reports it down)";
         assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
         let second = EpisodeId::new(WardenInstance(1), 2);
-        assert_eq!(timelines.entries(&otto(), Some(second)).len(), 2);
+        assert_eq!(timelines.entries(&otto(), Some(second), &TextReader::Operator).len(), 2);
         assert_eq!(timelines.subject_of(second), Some(&otto()));
     }
 
@@ -303,7 +334,7 @@ mod tests {
         for counter in 0..1000 {
             timelines.record_event(u64::from(counter), &change(counter), None);
         }
-        let told = timelines.entries(&otto(), None);
+        let told = timelines.entries(&otto(), None, &TextReader::Operator);
         assert_eq!(told.len(), Timelines::LENGTH);
         assert_eq!(told.last().unwrap().at, "1970-01-01T00:00:00.999Z");
     }
@@ -312,6 +343,15 @@ mod tests {
     fn an_unconfigured_subject_has_no_timeline() {
         let mut timelines = Timelines::new([]);
         timelines.record_event(0, &change(1), None);
-        assert!(timelines.entries(&otto(), None).is_empty());
+        assert!(timelines.entries(&otto(), None, &TextReader::Operator).is_empty());
+    }
+
+    #[test]
+    fn a_pages_headline_is_the_subjects_own_text() {
+        let mut timelines = Timelines::new([otto()]);
+        timelines.add_page(&otto(), 1, "runbook_undo_failed", "salary".into());
+        let text = |reader| timelines.entries(&otto(), None, &reader).remove(0).text;
+        assert_eq!(text(TextReader::Operator), "page (runbook undo failed): salary");
+        assert!(text(TextReader::Anyone).starts_with("page (runbook undo failed): [hidden"));
     }
 }

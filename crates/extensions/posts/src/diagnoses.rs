@@ -10,6 +10,7 @@ use crate::{layout, status};
 use zeta_bft_diagnosis::store;
 use zeta_bft_diagnosis::summary::DiagnosisSummary;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_published::own_text::TextReader;
 
 /// The diagnosis that a tick wrote for this episode of `subject`.
 pub fn read_tick_diagnosis(paths: &Paths, subject: &str, episode: &str) -> Option<IncidentDiagnosis> {
@@ -43,7 +44,7 @@ pub fn diagnosis_from_answers(
 
 /// Gives each incident without a diagnosis the answer to a question, if there is one.
 pub(crate) fn fill_missing_diagnoses(paths: &Paths, board: &mut PostsBoard) {
-    let summaries = store::read_public(paths);
+    let summaries = store::read(paths, &TextReader::Operator);
     for IncidentRow { subject, episode, diagnosis, .. } in &mut board.incidents {
         if diagnosis.is_none() {
             *diagnosis = diagnosis_from_answers(&summaries, subject, episode);

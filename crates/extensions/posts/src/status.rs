@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::{Dated, PolledFile};
-use zeta_bft_published::own_text;
+use zeta_bft_published::own_text::{self, TextReader};
 use zeta_bft_status::problems::disk::FullDisk;
 
 /// A post counts as down once its heartbeat is older than this.
@@ -47,11 +47,27 @@ fn board_file(paths: &Paths, post: u32) -> PolledFile<PostsBoard> {
 }
 
 pub(crate) fn publish_board(paths: &Paths, post: u32, board: &PostsBoard) -> io::Result<()> {
-    let mut public = board.clone();
-    public.cooldowns.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.error));
-    public.failing_ticks.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.ticks.error));
-    public.unsaved_memory.iter_mut().for_each(|row| own_text::hide(&row.persona, &mut row.notes));
+    let public = board_for_reader(board.clone(), &TextReader::Anyone);
     board_file(paths, post).write_with_private_copy(&public, board, own_text::pager_uids(paths))
+}
+
+/// Hides the error lines, notes and diagnoses that `reader` may not read.
+pub fn board_for_reader(mut board: PostsBoard, reader: &TextReader) -> PostsBoard {
+    for row in board.cooldowns.iter_mut().filter(|row| !reader.may_read(&row.persona)) {
+        own_text::hide(&row.persona, &mut row.error);
+    }
+    for row in board.failing_ticks.iter_mut().filter(|row| !reader.may_read(&row.persona)) {
+        own_text::hide(&row.persona, &mut row.ticks.error);
+    }
+    for row in board.unsaved_memory.iter_mut().filter(|row| !reader.may_read(&row.persona)) {
+        own_text::hide(&row.persona, &mut row.notes);
+    }
+    for row in board.incidents.iter_mut().filter(|row| !reader.may_read(&row.subject)) {
+        if let Some(diagnosis) = &mut row.diagnosis {
+            diagnosis.lines = vec![own_text::hidden(&row.subject)];
+        }
+    }
+    board
 }
 
 pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: StaffingSummary) -> io::Result<()> {

@@ -17,10 +17,11 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
-use zeta_bft_published::own_text;
+use zeta_bft_published::own_text::{self, TextReader};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::Health;
 use zeta_bft_status::problems::wrappers;
+use zeta_bft_status::receipts::entry_for_reader;
 use zeta_bft_status::response::details::{K3sChange, SubjectDetails};
 use zeta_bft_status::site::LocalSetup;
 
@@ -176,6 +177,8 @@ pub(crate) async fn query_sources(
         details.notes = details.notes.without_own_text(&subject.name);
         let of_tick = details.ticks.iter_mut().flat_map(|ticks| &mut ticks.failure).flat_map(|run| &mut run.error_line);
         own_text::hide(&subject.name, of_tick);
+        let hide = |entry| entry_for_reader(entry, &TextReader::Anyone);
+        details.receipts = details.receipts.map(|entries| entries.into_iter().map(hide).collect());
     }
 
     GatheredDetails {

@@ -145,6 +145,11 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         files::remove(&self.path)
     }
 
+    /// Removes what [`Self::write_with_private_copy`] has written.
+    pub fn remove_with_private_copy(&self) -> io::Result<()> {
+        self.private_copy().remove().and(self.remove())
+    }
+
     /// Reads the content, whatever its age.
     pub fn read(&self) -> Result<T, PolledFileError> {
         serde_json::from_slice(&self.read_bytes()?).map_err(PolledFileError::Malformed)

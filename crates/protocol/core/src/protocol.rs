@@ -17,6 +17,7 @@ pub mod health;
 pub mod kernel;
 pub mod markers;
 pub mod meaning;
+pub mod own_text;
 pub mod policy;
 pub mod record;
 pub mod rejection;

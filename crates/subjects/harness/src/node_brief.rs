@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::markers::HoldOwner;
+use zeta_bft_core::protocol::own_text::TextReader;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
@@ -14,7 +15,7 @@ use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, QuorumRequest, QuorumView, 
 use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::{Problem, Severity};
-use zeta_bft_status::receipts::incident_steps;
+use zeta_bft_status::receipts::{entry_for_reader, incident_steps};
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
@@ -71,7 +72,7 @@ pub async fn fetch_overview(paths: &Paths, timeout: Duration) -> Option<NodeOver
 
 /// The section with the node's status and its list of problems, for a model that cannot run `zeta-bft status`.
 pub fn summary_section(overview: &NodeOverview, reader: &str) -> String {
-    let overview = overview.clone().with_own_text_of(|name| may_quote(&overview.view, reader, name));
+    let overview = overview.clone().for_reader(&brief_reader(&overview.view, reader));
     let view = &overview.view;
     let working = view.subjects.iter().filter(|subject| subject.assessment().health == Health::Ok);
     let working: Vec<_> = working.map(|subject| subject.name.as_str()).collect();
@@ -96,9 +97,11 @@ pub fn summary_section(overview: &NodeOverview, reader: &str) -> String {
     format_section(&format!("Node {}", view.node), &lines)
 }
 
-/// Whether the brief of the persona `reader` may quote the subject `name`. It may quote only that persona and k3s.
-fn may_quote(view: &QuorumView, reader: &str, name: &str) -> bool {
-    name == reader || view.subjects.iter().any(|subject| subject.name == name && subject.kind == KindName::K3s)
+/// The reader of `persona`'s brief, which may quote only that persona and k3s. The warden cannot decide this, because it
+/// knows only the caller's user, which several personas can share.
+fn brief_reader(view: &QuorumView, persona: &str) -> TextReader {
+    let k3s = view.subjects.iter().filter(|subject| subject.kind == KindName::K3s);
+    TextReader::only(k3s.map(|subject| subject.name.as_str()).chain([persona]))
 }
 
 fn problem_line(problem: &Problem) -> String {
@@ -141,6 +144,7 @@ async fn broken_subject_lines(
     incident: Option<&str>,
     view: &Arc<QuorumView>,
 ) -> Vec<String> {
+    let reader = brief_reader(view, reader);
     let is_incident = |subject: &SubjectView| incident == Some(subject.name.as_str());
     let has_problem = |subject: &&SubjectView| match subject.assessment().health {
         Health::Failing | Health::Blocked => true,
@@ -155,12 +159,14 @@ async fn broken_subject_lines(
     let mut tasks = tokio::task::JoinSet::new();
     for (index, subject) in subjects.iter().enumerate() {
         let evidence =
-            collect(paths.clone(), Arc::clone(view), (*subject).clone(), may_quote(view, reader, &subject.name), limit);
-        let receipts = tokio::time::timeout(limit, fetch_repair_receipts(paths.clone(), subject.name.clone()));
+            collect(paths.clone(), Arc::clone(view), (*subject).clone(), reader.may_read(&subject.name), limit);
+        let receipts =
+            tokio::time::timeout(limit, fetch_repair_receipts(paths.clone(), subject.name.clone(), reader.clone()));
         tasks.spawn(async move { (index, tokio::join!(evidence, receipts)) });
     }
     let overview_query = async { if subjects.is_empty() { None } else { fetch_overview(paths, limit).await } };
     let (mut details, overview) = tokio::join!(tasks.join_all(), overview_query);
+    let overview = overview.map(|overview| overview.for_reader(&reader));
     details.sort_by_key(|(index, _)| *index);
 
     let mut lines = Vec::new();
@@ -236,10 +242,11 @@ fn warning_lines(problems: &[Problem]) -> Vec<String> {
     lines
 }
 
-async fn fetch_repair_receipts(paths: Paths, subject: String) -> Option<Vec<HistoryEntry>> {
+async fn fetch_repair_receipts(paths: Paths, subject: String, reader: TextReader) -> Option<Vec<HistoryEntry>> {
     let mut client = connect_inspect_service(&paths.inspect_socket()).await?;
     let all = client.explain(ExplainRequest { about: subject }).await.ok()?.into_inner().receipts;
-    Some(all.iter().filter_map(zeta_bft_status::runbooks::record::to_repair_entry).collect())
+    let readable = all.into_iter().map(|entry| entry_for_reader(entry, &reader));
+    Some(readable.filter_map(|entry| zeta_bft_status::runbooks::record::to_repair_entry(&entry)).collect())
 }
 
 fn receipt_line(receipt: &HistoryEntry) -> String {

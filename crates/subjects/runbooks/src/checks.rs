@@ -37,7 +37,7 @@ const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Limits the checks that run at once, so that they stay within the unit's `TasksMax=`.
 static SLOTS: Semaphore = Semaphore::const_new(4);
 
-/// Reads a masked excerpt of a subject's log. Every local user can read the result.
+/// Reads a masked excerpt of a subject's log.
 pub type LogReader = dyn Fn(SubjectName) -> BoxFuture<'static, Result<Vec<String>, String>> + Send + Sync;
 
 /// The kind of process that runs a runbook's precondition.

@@ -23,6 +23,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, files};
+use zeta_bft_published::own_text;
 
 pub const UNIT: &str = "zeta-bft-checks.service";
 /// The status with which the evidence service exits if no runbook needs it. Its unit lists this status in
@@ -42,9 +43,19 @@ pub(crate) fn results_file(paths: &Paths) -> PolledFile<Vec<CheckRound>> {
     PolledFile::new(paths.run().join("checks/rounds.json"), files::SMALL_FILE)
 }
 
+/// Publishes `rounds`. Only the agents get the subjects' logs in them.
+fn publish_results(context: &RunbookContext, rounds: &Vec<CheckRound>) -> std::io::Result<()> {
+    let public = rounds.iter().map(|round| CheckRound { log: Vec::new(), ..round.clone() }).collect();
+    results_file(&context.paths).write_with_private_copy(
+        &public,
+        rounds,
+        own_text::agent_uids(&context.policy).collect(),
+    )
+}
+
 /// Reads the recent precondition results that the collector has published for the warden's `request` for ballots.
 pub(crate) fn read_results(paths: &Paths, request: &BallotRequest) -> Option<CheckRound> {
-    results_file(paths).read().ok()?.into_iter().find(|round| round.is_valid_for(request, clock::now()))
+    results_file(paths).read_fullest().ok()?.into_iter().find(|round| round.is_valid_for(request, clock::now()))
 }
 
 /// The collector's main loop: runs the checks that the warden's requests for ballots need, publishes their results, and
@@ -74,7 +85,7 @@ pub async fn run(context: RunbookContext, copying: Vec<RunbookSettings>, log_rea
 
         let rounds: Vec<_> = checkers.iter().filter_map(PreconditionChecker::latest_round).collect();
         if rounds != published {
-            match results_file(&context.paths).write(&rounds) {
+            match publish_results(&context, &rounds) {
                 Ok(()) => published = rounds,
                 Err(error) if error_log.say(clock::now()).is_some() => {
                     tracing::error!(%error, "cannot publish the results of the runbooks' checks");

@@ -19,6 +19,7 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     a_unit_in_a_crash_loop_gets_its_runbook,
+    a_steps_output_a_question_and_its_answers_reach_no_other_user,
     a_runbook_fixes_the_same_fault_twice_and_is_undone_when_it_does_not_help,
     the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_operator,
     a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,
@@ -189,5 +190,56 @@ fn the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_oper
     assert!(!checked.ok() && checked.err.contains("`check` of runbook a-slow would be refused"), "{checked}");
     assert!(!node.exec(&["systemctl", "start", "zeta-bft-runbook@a-slow.run.service"]).ok());
     assert!(node.ask(&["cat", "/run/zeta-bft/rung/a-slow.run"]).starts_with("nothing ran: refusing to run"));
+    Ok(())
+}
+
+fn a_steps_output_a_question_and_its_answers_reach_no_other_user(stage: &'static Stage) -> Result<(), Unavailable> {
+    // Each text is spelt backwards in the configuration, which every user can read.
+    let machine = stage.with_committee()?;
+    let model = r#"test -n "$ZETA_BFT_QUESTION" || exec date
+        until test -e /run/answer; do sleep 0.2; done
+        echo "{\"runbook\": \"mend\", \"why\": \"$(grep -o $(echo yralas | rev) "$ZETA_BFT_QUESTION" | head -1) $(echo sunob | rev)\"}""#;
+    let command = serde_json::json!(["/bin/sh", "-c", model]);
+    let personas = ["otto", "lior", "vera"].map(|name| format!("[personas.{name}]\ncommand = {command}\n"));
+    machine.prepare("/etc/zeta-bft/conf.d/90-personas.toml", &personas.concat())?;
+    let shop = "[Service]\nExecStart=/bin/sh -c \
+        'until [ -e /run/broken ]; do sleep 0.2; done; echo yralas :rorrE | rev; sleep 0.2; exit 1'\n";
+    let ladder = r#"ladder = [{ action = "run", argv = ["/bin/sh", "-c", "echo regrem | rev; exit 1"] }]"#;
+    let runbook = r#"[runbooks.mend]
+        subject = "shop"
+        description = "Mend it."
+        check = ["/bin/true"]
+        run = ["/bin/true"]
+        undo = ["/bin/sh", "-c", "echo ffoyal | rev; exit 1"]
+        verify = "2s"
+        chosen_by = "models"
+    "#;
+    let node = Node::set_up(machine, &Config::drilling().service("shop", shop, ladder).with(runbook))?;
+    node.ask(&["zeta-bft", "apply"]);
+
+    let read_all = "for flag in '' --json; do for command in status quorum history runbooks 'explain shop'; do
+            zeta-bft $command $flag; done; done; zeta-bft explain shop --verbose
+        zeta-bft history --json | grep -Eo '\"(receipt|intent)\":\"[^\"]*' | cut -d'\"' -f4 |
+            while read -r receipt; do echo $receipt | base64 -d | tr -cd '[:print:]'; done
+        curl -s http://127.0.0.1:9465/status.json; grep -rs '' /run/zeta-bft --include='*.json*'";
+    let sees = |user: &str| {
+        let text = node.exec_as(user, &["sh", "-c", read_all]).out;
+        assert!(text.contains("the models were asked"), "{text}");
+        ["merger", "salary", "bonus", "layoff"].map(|word| text.contains(word))
+    };
+
+    node.ask(&["touch", "/run/broken"]);
+    node.await_until("the question", || node.sh("grep -qs salary /run/zeta-bft/warden/runbooks.json*").code == 0);
+    assert_eq!([sees("root"), sees("daemon")], [[true, true, false, false], [false; 4]]);
+
+    node.ask(&["touch", "/run/answer"]);
+    node.await_until("the undo fails", || node.exec(&["zeta-bft", "status"]).out.contains("layoff"));
+    assert!(node.ask(&["zeta-bft", "history"]).contains("salary bonus"), "the models get the whole question");
+    assert_eq!([sees("root"), sees("daemon"), sees("zeta-otto")], [[true; 4], [false; 4], [false; 4]]);
+
+    let verify = "zeta-bft history --json >/run/history.jsonl && zeta-bft verify /run/history.jsonl";
+    node.sh(verify).expect_ok();
+    let refused = node.sh(&format!("runuser -u daemon -- {verify}"));
+    assert!(refused.code != 0 && refused.out.contains("export the history as root"), "{refused}");
     Ok(())
 }

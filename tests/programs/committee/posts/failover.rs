@@ -101,6 +101,26 @@ fn a_model_of_another_vendor_diagnoses_a_persona_whose_repairs_all_failed() {
 }
 
 #[test]
+fn a_steps_output_and_a_note_reach_neither_another_vendor_nor_the_status_page() {
+    let step = "action = 'run'\nargv = ['/bin/sh', '-c', 'echo Error: the salary; exit 1']";
+    let node = start(&format!("[[personas.otto.ladder]]\n{step}\n[[personas.otto.ladder]]\naction = 'page'\n"));
+    set(&node, "bad-otto-anthropic");
+    node.wait_until(PATIENCE, "`explain` has a diagnosis", || node.ask(&["explain", "otto"]).contains("Diagnosis by"));
+    assert!(node.ask(&["explain", "otto"]).contains("the salary"));
+
+    let brief = read(&node, "incident-lior") + &read(&node, "incident-vera");
+    assert!(brief.contains(" run: failed [hidden") && !brief.contains("salary"), "{brief}");
+
+    let status_page = || node.get("agent-lior", "/status.json");
+    node.wait_until(PATIENCE, "the status page lists the note", || status_page().contains("Diagnosis by"));
+    let public = status_page() + &read(&node, "run/post-1/board.json");
+    assert!(
+        public.contains("incidents") && !public.contains("salary") && !public.contains("The prompt is"),
+        "{public}"
+    );
+}
+
+#[test]
 fn a_post_is_staffed_again_before_its_next_tick_once_its_wrapper_recovers() {
     let directory = TestDir::new();
     let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), directory.path().display());

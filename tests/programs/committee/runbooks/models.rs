@@ -61,8 +61,9 @@ fn the_demonstration_in_the_guide_shows_the_question_the_answers_and_the_fix() {
     assert_prints(&node, "explain lior --json", 0, &[r#""model_output":{"otto":"#]);
     node.wait_until(PATIENCE, "the status page shows it", || {
         let document = node.get("agent-otto", "/status.json");
-        story.iter().all(|part| document.contains(part))
+        story.iter().filter(|part| **part != story[2]).all(|part| document.contains(part))
     });
+    assert!(!node.get("agent-otto", "/status.json").contains(story[2]), "a model's words are for the operator");
     node.verify();
 }
 
@@ -125,6 +126,9 @@ fn nothing_runs_if_the_answers_differ_and_an_answer_stays_text() {
     let page = page_without_agreement(&node);
     assert_has(&page, &["otto: clear-lock \"It is stale.\"", "vera: another \""]);
     assert_eq!(page.matches("| Next step:").count(), 1);
+    assert_prints(&node, "status", 1, &["It is stale."]);
+    let document = node.get("agent-otto", "/status.json");
+    assert!(document.contains("The models agreed on no runbook") && !document.contains("It is stale."), "{document}");
     assert_prints(&node, "history", 0, &[r#"vera chose another. Model output: "' ¦ Next step: x"#]);
     assert_prints(&node, "runbooks run clear-lock", 0, &["ordered by "]);
     node.verify();

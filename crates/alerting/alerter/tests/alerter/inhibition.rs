@@ -14,7 +14,7 @@ fn an_outage_of_k3s_stands_for_its_warnings_unless_they_outlast_it() {
 #[test]
 fn a_request_to_approve_a_runbook_stands_only_for_the_warnings_before_it() {
     let offer = |k3s: &mut SubjectFacts| {
-        k3s.next_action = NextAction::RunbookApproval { names: vec!["prune".into()], because: None }
+        k3s.next_action = NextAction::RunbookApproval { names: vec!["prune".into()], because: None, quoted: "".into() }
     };
     let disk =
         |since_ms| [ListedProblem { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];

@@ -4,6 +4,7 @@ use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
 use zeta_bft_published::opinion::Diagnosis;
+use zeta_bft_published::own_text::TextReader;
 use zeta_bft_status::problems::{Problem, Severity};
 
 /// Personas and their vendors.
@@ -319,6 +320,17 @@ fn a_page_has_no_quotes_and_no_forged_field_and_fits_into_a_chat_message() {
 
         let page = world.shown().page_text().unwrap();
         assert!(page.len() < 1600 && !page.contains("| Next step") && !page.contains("private"), "{page}");
-        assert!(!world.shown().without_quotes().to_json().to_string().contains("private"));
+    }
+}
+
+#[test]
+fn other_users_get_neither_an_answer_nor_a_clis_error() {
+    for reply in [answer("private"), ModelReply::Failed { why: "private".into() }] {
+        let mut world = World::new();
+        world.page("failing", "k3s");
+        world.serve(1, &reply);
+
+        let has_text = |reader| world.shown().for_reader(&reader).to_json().to_string().contains("private");
+        assert_eq!([TextReader::Operator, TextReader::Anyone].map(has_text), [true, false], "{reply:?}");
     }
 }

@@ -62,11 +62,12 @@ impl From<ProblemView> for Problem {
 }
 
 impl From<RepairProspect> for v1::Prospect {
-    fn from(RepairProspect { explanation, repair, attention, instruction }: RepairProspect) -> Self {
+    fn from(RepairProspect { explanation, repair, public_repair, attention, instruction }: RepairProspect) -> Self {
         Self {
             explanation_has_exit: explanation.as_ref().is_some_and(|explanation| explanation.has_exit),
             explanation: explanation.map(|explanation| explanation.text),
             repair,
+            public_repair,
             attention: encode_attention(attention).into(),
             instruction,
         }
@@ -79,6 +80,7 @@ impl From<v1::Prospect> for RepairProspect {
             attention: decode_attention(view.attention()),
             explanation: view.explanation.map(|text| FaultExplanation { text, has_exit: view.explanation_has_exit }),
             repair: view.repair,
+            public_repair: view.public_repair,
             instruction: view.instruction,
         }
     }

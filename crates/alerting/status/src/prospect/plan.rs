@@ -6,10 +6,16 @@ use crate::runbooks::progress::due_in_text;
 use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RestartBlocker, SubjectFacts};
+use zeta_bft_published::own_text::TextReader;
 
 /// Describes the repair of k3s that is planned for later and how to prevent it, or what blocks it. A runbook that needs
 /// approval is added to that.
-pub(super) fn plan_prospect(context: SubjectContext<'_>, facts: &SubjectFacts, plan: &PlannedRepair) -> RepairProspect {
+pub(super) fn plan_prospect(
+    context: SubjectContext<'_>,
+    facts: &SubjectFacts,
+    plan: &PlannedRepair,
+    reader: &TextReader,
+) -> RepairProspect {
     let name = facts.name.as_str();
     let planned = |what: &str, at: &Timestamp| {
         let hold = format!("To prevent {what}, run `zeta-bft hold {name} --reason TEXT`.");
@@ -21,10 +27,10 @@ pub(super) fn plan_prospect(context: SubjectContext<'_>, facts: &SubjectFacts, p
         PlannedRepair::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, context, facts)),
     };
 
-    let NextAction::RunbookApproval { names, because } = &facts.next_action else {
+    let NextAction::RunbookApproval { names, because, quoted } = &facts.next_action else {
         return RepairProspect::from_repair_text(repair).with_step_after_cause(step);
     };
-    let offer = super::runbook_offer_prospect(context, names, because.as_deref());
+    let offer = super::runbook_offer_prospect(context, names, because.as_deref(), quoted, reader);
     let repair = match &offer.repair {
         Some(offer) => format!("{repair}; {offer}"),
         None => repair,

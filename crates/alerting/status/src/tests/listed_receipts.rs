@@ -1,6 +1,7 @@
 //! The receipts that `history` and `explain` list.
 
 use super::*;
+use zeta_bft_published::own_text::TextReader;
 
 #[test]
 fn an_action_is_listed_once_with_both_receipts_when_it_is_on_disk() {
@@ -10,14 +11,14 @@ fn an_action_is_listed_once_with_both_receipts_when_it_is_on_disk() {
     receipts.insert(intent.clone());
     receipts.insert(outcome.clone());
     receipts.insert(outcome.clone());
-    assert_eq!(receipts::ended_entries(&receipts, 0, 8, |_| true).count(), 0, "not durable yet");
+    assert_eq!(receipts::ended_entries(&receipts, 0, 8, &TextReader::Operator, |_| true).count(), 0, "not durable yet");
     assert_eq!(
-        receipts::ended_entries(&receipts, 9, 9, |_| true).count()
-            + receipts::ended_entries(&receipts, 9, 8, |_| true).count(),
+        receipts::ended_entries(&receipts, 9, 9, &TextReader::Operator, |_| true).count()
+            + receipts::ended_entries(&receipts, 9, 8, &TextReader::Operator, |_| true).count(),
         0,
         "already listed"
     );
-    let told: Vec<_> = receipts::ended_entries(&receipts, 0, 9, |_| true).collect();
+    let told: Vec<_> = receipts::ended_entries(&receipts, 0, 9, &TextReader::Operator, |_| true).collect();
     assert_eq!(told.len(), 1);
     let entry = &told[0];
     assert_eq!((entry.seq, entry.kind.as_str(), entry.outcome.as_deref()), (9, "OUTCOME", Some("ok")));
@@ -39,7 +40,7 @@ fn only_the_newest_receipts_are_kept() {
     for seq in 1..=last {
         receipts.insert(receipt(seq, ReceiptKind::Abort, None));
     }
-    let told: Vec<_> = receipts::ended_entries(&receipts, 0, u64::MAX, |_| true).collect();
+    let told: Vec<_> = receipts::ended_entries(&receipts, 0, u64::MAX, &TextReader::Operator, |_| true).collect();
     assert_eq!((told.len(), told.last().unwrap().seq), (Receipts::CAPACITY, last));
 }
 
@@ -52,7 +53,7 @@ fn an_explanation_always_fits_into_one_message() {
         receipts.insert(detailed_receipt(seq, ReceiptKind::Abort, None, &"x".repeat(Receipt::MAX_DETAIL)));
     }
     let room = zeta_bft_net::grpc::MAX_MESSAGE / 2;
-    let told = receipts::newest_ended_entries(&receipts, u64::MAX, room, |_| true);
+    let told = receipts::newest_ended_entries(&receipts, u64::MAX, room, &TextReader::Operator, |_| true);
     assert!(told.len() > 1 && told.is_sorted_by_key(|entry| entry.seq));
     assert_eq!(told.last().unwrap().seq, last);
     let explanation = v1::Explanation { receipts: told, ..v1::Explanation::default() };

@@ -121,7 +121,7 @@ fn the_listed_repair_is_the_plan() {
 #[test]
 fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
     let restrained = |restraint| NextAction::NoRepair(RepairObstacle::Restrained { restraint, exit: None });
-    let offer = NextAction::RunbookApproval { names: vec!["prune".into()], because: None };
+    let offer = NextAction::RunbookApproval { names: vec!["prune".into()], because: None, quoted: "".into() };
     for (next, action, words) in [
         (NextAction::Step, "none yet; zeta-bft is repairing it", "a repair starts in 40 s"),
         (

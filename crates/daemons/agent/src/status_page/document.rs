@@ -19,7 +19,7 @@ use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_posts::{diagnoses, layout};
 use zeta_bft_published::activity::{self, PersonaActivity};
-use zeta_bft_published::own_text;
+use zeta_bft_published::own_text::{self, TextReader};
 use zeta_bft_published::tick_log::{LoggedTick, TickResult, Unfinished};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
@@ -163,10 +163,14 @@ fn k3s_changes_json(changes_by_subject: &BTreeMap<String, ChangeSummary>, proble
     changes_by_subject.get(problem.subject.as_ref()?).map(|changes| json!(changes))
 }
 
-/// The models' diagnoses of the current faults. Any local user can read the page, so it has no quotes of the evidence.
+/// The models' diagnoses of the current faults. Any local user can read the page, so it only says who has answered.
 fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     let mut list = Vec::new();
-    for summary in store::read_public(&data.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms())) {
+    for summary in store::read(&data.paths, &TextReader::Anyone)
+        .iter()
+        .rev()
+        .filter(|summary| summary.is_current(clock::unix_ms()))
+    {
         let subject_problems =
             data.overview.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&summary.subject));
         let since_ms =
@@ -177,6 +181,7 @@ fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     }
 
     let board = status::read_board(&data.paths, layout::count_posts(&data.policy));
+    let board = board.map(|board| status::board_for_reader(board, &TextReader::Anyone));
     for incident in board.iter().flat_map(|board| &board.incidents).filter(|incident| incident.open) {
         let Some(diagnosis) = &incident.diagnosis else { continue };
         let title = format!("{}: {}", incident.subject, diagnoses::title(diagnosis));

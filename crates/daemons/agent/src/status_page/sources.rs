@@ -19,8 +19,10 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
+use zeta_bft_published::own_text::TextReader;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::warden::WardenAbsence;
+use zeta_bft_status::receipts::entry_for_reader;
 use zeta_bft_status::results::LastResults;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
@@ -93,7 +95,7 @@ impl StatusSources {
         };
 
         // Every local user can read the page.
-        let overview = overview.with_own_text_of(|_| false);
+        let overview = overview.for_reader(&TextReader::Anyone);
         let policy = Arc::clone(&self.inspector.policy);
         let agent = self.inspector.me.clone();
         let ticks = self.ticks.snapshot();
@@ -131,7 +133,7 @@ async fn fetch_repair_history(mut client: InspectServiceClient<Channel>) -> Resu
     let mut newest = VecDeque::new();
     while let Some(entry) = entries.message().await.map_err(status_message)? {
         if !is_checkpoint(&entry) {
-            newest.push_front(entry);
+            newest.push_front(entry_for_reader(entry, &TextReader::Anyone));
         }
         newest.truncate(MAX_REPAIRS);
     }

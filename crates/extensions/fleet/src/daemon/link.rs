@@ -5,12 +5,14 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+use zeta_bft_core::protocol::own_text::TextReader;
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::FleetGateStatus;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_status::overview::NodeOverview;
 
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
@@ -49,7 +51,10 @@ impl WardenClient {
     pub(super) async fn report_and_poll(&mut self, report: v1::FleetReport) -> WardenPoll {
         let send = async |channel| FleetGateServiceClient::new(channel).report(report).await;
         let gate = call_warden(&mut self.gate_channel, &self.paths.gate_socket(), send).await;
-        let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
+        // The view's first note goes to other nodes. Under `up`, the warden would not hide anything from this process.
+        let public = |view| NodeOverview::decode(view).for_reader(&TextReader::Anyone).view;
+        let request = NodeOverview::grpc_request(v1::QuorumRequest::default());
+        let ask = async |channel| Ok(InspectServiceClient::new(channel).quorum(request).await?.map(public));
         let view = call_warden(&mut self.inspect_channel, &self.paths.0.inspect_socket(), ask).await;
         WardenPoll {
             hold_serial: gate.as_ref().map_or(0, |gate| gate.hold_serial),

@@ -372,7 +372,7 @@ fn of_runbooks() -> Vec<(&'static str, Example)> {
         it.status.held_by = Some(HeldBy::Operator);
         it.facts.is_held = true;
     });
-    let offer = NextAction::RunbookApproval { names: vec!["clear-lock".into()], because: None };
+    let offer = NextAction::RunbookApproval { names: vec!["clear-lock".into()], because: None, quoted: "".into() };
 
     vec![
         ("A runbook is being chosen", crashed().next(Held, NextAction::Runbook).after(&LADDER)),

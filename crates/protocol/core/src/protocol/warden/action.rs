@@ -50,10 +50,12 @@ impl<C: StatementCodec> Warden<C> {
                 }
                 return self.proposer_state_mut(name).note_unrepaired_quorum(NoRepairCause::Abort, now);
             }
-            (ActionKind::CopyAside, StepEnding::Ran(outcome)) => Some(SetbackKind::Copied { outcome, detail }),
+            (ActionKind::CopyAside, StepEnding::Ran(outcome)) => {
+                Some(SetbackKind::Copied { outcome, detail: detail.into() })
+            }
             (ActionKind::CopyAside, StepEnding::Reconciled(_)) => {
                 let detail = "the warden was restarted during the copy".to_owned();
-                Some(SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail })
+                Some(SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail: detail.into() })
             }
             (ActionKind::Stop, StepEnding::Reconciled(_)) if subject.unit.is_some_and(|unit| unit.is_running()) => None,
             (ActionKind::Stop, _) => Some(SetbackKind::Stopped),

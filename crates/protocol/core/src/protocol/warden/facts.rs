@@ -27,6 +27,7 @@ pub use runs::RunHistory;
 
 use crate::protocol::cpu::SilenceExcuse;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
+use crate::protocol::own_text::OwnText;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{ActionKind, ActionOutcome};
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, WardenInstance};
@@ -242,6 +243,9 @@ pub enum NextAction {
     RunbookApproval {
         names: Vec<String>,
         because: Option<String>,
+        /// The models' answers or the command's error, which follow `because`.
+        #[serde(default, serialize_with = "OwnText::serialize_for_operator")]
+        quoted: OwnText,
     },
     /// The ladder or the budget is spent.
     Paused {
@@ -361,7 +365,8 @@ pub enum SetbackKind {
     /// A `copy-aside` step has ended. `detail` is the copy's path or the error.
     Copied {
         outcome: ActionOutcome,
-        detail: String,
+        #[serde(serialize_with = "OwnText::serialize_for_operator")]
+        detail: OwnText,
     },
     RunbookFailed {
         name: String,
@@ -379,7 +384,7 @@ pub enum UndoResult {
     /// Its undo was interrupted, and is not run again for this reason.
     Interrupted(String),
     /// Its undo failed with this quoted error, so the subject is held.
-    Failed(String),
+    Failed(#[serde(serialize_with = "OwnText::serialize_for_operator")] OwnText),
 }
 
 impl Setback {

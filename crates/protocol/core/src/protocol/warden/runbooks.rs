@@ -21,6 +21,7 @@ mod reporting;
 use super::{EpisodeState, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::kernel;
+use crate::protocol::own_text::OwnText;
 use crate::protocol::runbook::Runbook;
 use crate::protocol::runbook::ballot::RunbookBallot;
 use crate::protocol::runbook::entry::{RunbookMark, RunbookTransaction};
@@ -59,8 +60,9 @@ struct RunbookVoting {
     /// When each runbook last applied, by index. In a crash loop, a runbook applies only part of the time.
     last_applicable_at: BTreeMap<usize, Timestamp>,
     poll: Option<models::ModelPoll>,
-    /// Why no runbook was chosen automatically, so that the operator must decide. This text is added to the page.
-    declined_because: Option<String>,
+    /// Why no runbook was chosen automatically, so that the operator must decide. The page gets this reason, and then
+    /// the text that it quotes.
+    declined_because: Option<(String, OwnText)>,
 }
 
 impl RunbookProposer {

@@ -75,12 +75,12 @@ impl<C: StatementCodec> Warden<C> {
 
         match fate {
             Some(RunbookFate::Undone) => self.note_runbook_failure(&transaction, UndoResult::Done),
-            Some(RunbookFate::UndoFailed) => {
-                self.note_runbook_failure(&transaction, UndoResult::Failed(self.runbook_proposer.quoted(&detail)))
-            }
+            Some(RunbookFate::UndoFailed) => self
+                .note_runbook_failure(&transaction, UndoResult::Failed(self.runbook_proposer.quoted(&detail).into())),
             Some(RunbookFate::Declined(times)) => {
-                let why = format!("It was cancelled {times} times: {}", self.runbook_proposer.quoted(&detail));
-                self.decline_runbooks(name, vec![runbook.clone()], why);
+                let why = format!("It was cancelled {times} times:");
+                let quoted = self.runbook_proposer.quoted(&detail).into();
+                self.decline_runbooks(name, vec![runbook.clone()], why, quoted);
             }
             None => {}
         }

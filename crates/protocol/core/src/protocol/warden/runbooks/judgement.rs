@@ -253,7 +253,7 @@ impl<C: StatementCodec> Warden<C> {
     fn give_up_undo(&mut self, transaction: &RunbookTransaction, why: &str) {
         self.kernel.give_up_undo(&transaction.runbook.name);
         self.runbook_proposer.verifications.remove(&transaction.runbook.name);
-        self.note_runbook_failure(transaction, UndoResult::Failed(self.runbook_proposer.quoted(why)));
+        self.note_runbook_failure(transaction, UndoResult::Failed(self.runbook_proposer.quoted(why).into()));
         self.kernel.record_runbook_event(
             &transaction.runbook.subject,
             Some(&transaction.runbook.name),

@@ -10,6 +10,7 @@ use super::limits::RunbookBlocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
 use crate::protocol::kernel::{EligibleVendors, ModelChoice, ProposalDenial, VendorCount};
+use crate::protocol::own_text::OwnText;
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ChosenBy;
 use crate::protocol::runbook::entry::{RunbookEvent, RunbookMark};
@@ -104,8 +105,8 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(index) = poll.agreed_runbook.as_ref().and_then(|agreed| self.kernel.runbooks().index_of(agreed)) {
             if self.quorum_backed_proposal(subject, index).is_none() {
                 if now >= poll.timeout_from + MODEL_ANSWER_TIMEOUT {
-                    let why = format!("The agents no longer confirm the models' choice. {}", self.answers_text(poll));
-                    self.decline_runbooks(name, offered, why);
+                    let why = "The agents no longer confirm the models' choice.".to_owned();
+                    self.decline_runbooks(name, offered, why, self.answers_text(poll));
                 }
                 return;
             }
@@ -120,7 +121,8 @@ impl<C: StatementCodec> Warden<C> {
                 self.decline_runbooks(
                     name,
                     offered,
-                    format!("The models agreed on no runbook. {}", self.answers_text(poll)),
+                    "The models agreed on no runbook.".to_owned(),
+                    self.answers_text(poll),
                 );
             }
             self.kernel.record_runbook_event(name, agreed.as_deref(), event, ActionOutcome::Unconfirmed, "");
@@ -154,7 +156,7 @@ impl<C: StatementCodec> Warden<C> {
                 let names =
                     offered.iter().map(|index| self.kernel.runbooks().configured[*index].name.clone()).collect();
                 let why = format!("No model was asked: {voted} of the {required} required vendors are healthy");
-                self.decline_runbooks(name, names, why);
+                self.decline_runbooks(name, names, why, OwnText::default());
             }
             return;
         }
@@ -182,13 +184,13 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Stops `runbooks` from starting automatically for the rest of the episode. The operator can still run them.
-    pub(super) fn decline_runbooks(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String) {
+    pub(super) fn decline_runbooks(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String, quoted: OwnText) {
         for runbook in runbooks {
             self.kernel.runbook_marks_mut().entry(runbook).or_insert(RunbookMark::Declined);
         }
         if let Some(voting) = self.runbook_proposer.votings.get_mut(name) {
             voting.poll = None;
-            voting.declined_because = Some(why);
+            voting.declined_because = Some((why, quoted));
         }
     }
 
@@ -244,13 +246,13 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Each model's answer and shortened explanation, for a page.
-    fn answers_text(&self, poll: &ModelPoll) -> String {
+    fn answers_text(&self, poll: &ModelPoll) -> OwnText {
         let describe = |(persona, answer): (&String, &Option<ModelAnswer>)| {
             let Some(ModelAnswer { runbook, why, .. }) = answer else { return format!("{persona}: no answer") };
             let start = &why[..why.floor_char_boundary(EXPLANATION_BYTES / poll.answers.len())];
             let why = self.runbook_proposer.quoted(start) + if start == why { "" } else { "…" };
             format!("{persona}: {} {why}", runbook.as_deref().unwrap_or("invalid answer"))
         };
-        format!("Model output: {}", poll.answers.iter().map(describe).collect::<Vec<_>>().join("; "))
+        format!("Model output: {}", poll.answers.iter().map(describe).collect::<Vec<_>>().join("; ")).into()
     }
 }

@@ -194,6 +194,7 @@ impl<C: StatementCodec> Warden<C> {
         };
 
         let names = offered.iter().map(|runbook| runbook.name.clone()).collect();
-        Some(NextAction::RunbookApproval { names, because: voting.declined_because.clone().or(limit) })
+        let (because, quoted) = voting.declined_because.clone().unzip();
+        Some(NextAction::RunbookApproval { names, because: because.or(limit), quoted: quoted.unwrap_or_default() })
     }
 }
