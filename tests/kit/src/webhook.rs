@@ -23,7 +23,7 @@ pub struct Request {
 impl Request {
     /// The title of a message for ntfy, followed by its body.
     pub fn ntfy_text(&self) -> String {
-        let encoded = self.head.lines().find_map(|line| line.strip_prefix("title: =?UTF-8?B?")?.strip_suffix("?="));
+        let encoded = self.head.lines().find_map(|line| line.strip_prefix("Title: =?UTF-8?B?")?.strip_suffix("?="));
         let title = data_encoding::BASE64.decode(encoded.unwrap_or_default().as_bytes()).unwrap();
         format!("{}\n{}", String::from_utf8(title).unwrap(), self.text)
     }

@@ -65,7 +65,7 @@ fn every_command_refuses_a_duration_with_a_capital_m() {
         "ack --for",
         "apply --wait",
         "adopt --interval",
-        "diagnose --time-limit",
+        "diagnose k3s --time-limit",
     ] {
         let refused = node.run(&Vec::from_iter(command.split(' ').chain(["30M"])));
         let error = String::from_utf8_lossy(&refused.stderr);
