@@ -123,7 +123,7 @@ pub(super) fn an_nginx_that_drops_the_probed_port_pages_and_is_restarted_only_on
     };
     node.await_until("the page", || page().is_some());
     let page = page().unwrap();
-    assert!(page.contains("127.0.0.1:80") && page.contains("listens on 0.0.0.0:443"), "{page}");
+    assert!(page.contains(":80: refused, but the service listens on 0.0.0[.]0:443"), "{page}");
 
     // No agent has seen this run of nginx pass its probe.
     node.ask(&["systemctl", "restart", "nginx", "zeta-bft.target"]);
