@@ -125,6 +125,18 @@ fn clis() -> Vec<Cli> {
 }
 
 #[test]
+fn each_clis_recorded_call_and_answer_become_readable_lines() {
+    for cli in clis() {
+        let recording = &cli.recordings["preset_think"];
+        let mut narrator = Classifier::new(Some(cli.harness), &recording.argv, "", &[]).narrator(Default::default());
+        let log = String::from_utf8([narrator.push(recording.stdout.as_bytes()), narrator.finish()].concat()).unwrap();
+
+        let tool = log.split(' ').nth(1).unwrap_or_default();
+        assert_eq!(log, format!("call: {tool} echo thought\nok: {tool} echo thought\nmodel: ok\n"), "{}", cli.name);
+    }
+}
+
+#[test]
 fn every_recorded_cli_output_is_classified_as_expected() {
     let text = std::fs::read_to_string(directory().join("expected.toml")).unwrap();
     let expected: BTreeMap<String, BTreeMap<String, String>> = toml::from_str(&text).unwrap();

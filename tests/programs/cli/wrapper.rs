@@ -1,5 +1,6 @@
 //! Tests `zeta-bft wrap` as a real process, by querying its socket.
 
+mod output;
 mod sessions;
 
 use std::io::{Read as _, Write as _};
@@ -95,6 +96,7 @@ impl Node {
             .arg("--")
             .args(tick)
             .env("D", self.dir.path())
+            .env("HOME", self.dir.path())
             .env("CLAUDE_CONFIG_DIR", self.file("claude.d"))
             .env("CLAUDE_CODE_TMPDIR", self.dir.path())
             .envs(self.zone.map(|zone| ("TZ", zone)))
@@ -373,7 +375,7 @@ async fn tick_output_is_forwarded_and_the_ticks_environment_has_the_persona_but_
 #[tokio::test]
 async fn the_wrapper_forwards_only_the_start_and_end_of_a_ticks_long_output() {
     let node = Node::new("tick_interval = \"1h\"\n");
-    let mut wrapper = node.wrap("echo first; head -c 5000000 /dev/zero | tr '\\0' x; echo; echo last words");
+    let mut wrapper = node.wrap("echo first; yes 'one more line of output' | head -n 200000; echo last words");
     let mut stdout = wrapper.child.stdout.take().unwrap();
     let heard = tokio::task::spawn_blocking(move || {
         let mut text = String::new();
@@ -383,11 +385,13 @@ async fn the_wrapper_forwards_only_the_start_and_end_of_a_ticks_long_output() {
     wrapper.signal(rustix::process::Signal::TERM);
     assert!(wrapper.exit().await.success());
     let text = heard.await.unwrap().unwrap();
-    assert!(text.starts_with("first\nxxx"), "{}", &text[..40]);
-    assert!(text.ends_with("xxx\nlast words\n"), "{}", &text[text.len() - 40..]);
+    assert!(text.starts_with("first\none more"), "{}", &text[..40]);
+    assert!(text.ends_with("output\nlast words\n"), "{}", &text[text.len() - 40..]);
     assert!((500_000..600_000).contains(&text.len()), "{}", text.len());
     let said: Vec<_> = text.lines().filter(|line| line.contains("left out")).collect();
     assert_eq!(said.len(), 1, "{said:?}");
+    let is_whole = |line| ["first", "one more line of output", said[0], "last words"].contains(&line);
+    assert!(text.lines().all(is_whole), "a part of a line could be a part of a secret");
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ pub mod probe;
 pub mod program;
 pub mod runaway;
 pub mod silence;
+mod stored_passwords;
 pub mod tree;
 pub mod whole_output;
 mod writes;
@@ -26,7 +27,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
-use zeta_bft_harness::{FinishedRun, OutputCapture, ProcessEnd, RetryWatch, Transcript, error_line};
+use zeta_bft_harness::{Classifier, FinishedRun, OutputCapture, ProcessEnd, RetryWatch, Transcript, error_line};
 use zeta_bft_host::paths::ServiceManager;
 
 /// How often orphans of a running tick are reaped.
@@ -86,6 +87,8 @@ pub(super) enum RunPurpose<'a> {
     Check,
     Tick {
         watches: &'a TickWatches,
+        /// Knows the CLI whose events are logged.
+        classifier: &'a Classifier<'a>,
         stdin: Stdio,
     },
     /// A question may run during a tick, so only its own descendants and process group are killed when it ends. After a
@@ -132,8 +135,10 @@ impl CommandRunner<'_> {
         capture: OutputCapture,
     ) -> Option<CommandRun> {
         let watches = if let RunPurpose::Tick { watches, .. } = purpose { Some(watches) } else { None };
-        let relay = watches.map(|watches| &watches.relay);
         let is_beside_tick = matches!(purpose, RunPurpose::Question { .. });
+
+        own_secrets::read_stored_passwords().await;
+        let (stdout_log, stderr_log) = self.open_logs(&purpose).unzip();
 
         let mut command = self.build_command(argv);
         if let RunPurpose::Tick { stdin, .. } | RunPurpose::Question { stdin } = purpose {
@@ -166,8 +171,6 @@ impl CommandRunner<'_> {
         let spared = is_beside_tick.then(|| tree::SparedChild::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
-        let secrets = Arc::new(own_secrets::collect(self.env));
-        let log = relay.map(|relay| OutputLog { relay: relay.clone(), secrets: Arc::clone(&secrets) });
         let last_output = match watches {
             Some(watches) => watches.last_output.clone(),
             None => watch::Sender::new(began_at),
@@ -178,7 +181,7 @@ impl CommandRunner<'_> {
                 pipe,
                 StandardStream::Stdout,
                 Arc::clone(&capture),
-                log.clone(),
+                stdout_log,
                 last_output.clone(),
             ));
         }
@@ -187,7 +190,7 @@ impl CommandRunner<'_> {
                 pipe,
                 StandardStream::Stderr,
                 Arc::clone(&capture),
-                log.clone(),
+                stderr_log,
                 last_output.clone(),
             ));
         }
@@ -233,6 +236,9 @@ impl CommandRunner<'_> {
         let _ =
             tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, async { while readers.join_next().await.is_some() {} }).await;
 
+        // The command may have stored a new password.
+        own_secrets::read_stored_passwords().await;
+        let secrets = own_secrets::collect(self.env);
         let mut capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         capture.mask_answer(|answer| secrets.mask_known_values(answer));
         if let Some(watches) = watches {
@@ -246,6 +252,15 @@ impl CommandRunner<'_> {
             ended = ended.without_memory(cgroup::is_memory_half_used());
         }
         Some(CommandRun { began_at, duration, silence, ended, capture, spawn_error: None })
+    }
+
+    /// The logs of a tick's stdout and stderr. `None` for any other command.
+    fn open_logs(&self, purpose: &RunPurpose<'_>) -> Option<(OutputLog, OutputLog)> {
+        let RunPurpose::Tick { watches, classifier, .. } = purpose else { return None };
+        let secrets = Arc::new(own_secrets::collect(self.env));
+
+        let stdout_log = OutputLog::for_stdout(&watches.relay, &secrets, classifier.narrator(Arc::clone(&secrets)));
+        Some((stdout_log, OutputLog::for_stderr(&watches.relay, &secrets)))
     }
 
     /// Builds the command for `argv` in a process group of its own, with piped output and the persona's environment.

@@ -3,7 +3,7 @@
 //!
 //! * Each source has a time limit. A source that cannot be read says so, and the others are still shown.
 //! * Sources return whole lines. `document` masks each line, and only then shortens it.
-//! * A persona's journal holds answers and tool output, so only systemd's entries are read from it.
+//! * A persona's journal holds answers and tool calls, so only systemd's entries are read from it.
 //! * The document is never written to a file or a log. [`service`] gives it to agents and root.
 
 mod collect;

@@ -5,7 +5,7 @@
 //! random-looking word is masked too (`random`), unless it is known to be harmless (`identifiers`). Each of these
 //! searches the original line, so none can hide a secret from another.
 //!
-//! When in doubt, text is masked: the system journal still has the whole line, while a leaked token exposes the
+//! When in doubt, text is masked: a service's journal still has the whole line, while a leaked token exposes the
 //! cluster. Phrases that only mention a secret (`token CA hash does not match`) stay, because they identify the fault.
 
 mod continuations;
@@ -15,12 +15,14 @@ mod pairs;
 mod patterns;
 mod random;
 mod shapes;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 pub use continuations::MultilineMasker;
 pub use known::KnownSecrets;
+pub use stream::StreamMasker;
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -4,7 +4,7 @@ use super::activity::{self, Activity, ResultSummary};
 use super::adapter::{CliAdapter, EventFormat};
 use super::budget::RunSpending;
 use super::error_text::CliError;
-use super::events::{CliEvent, result_fields};
+use super::events::{CliEvent, result_fields, session_id};
 use super::json_stream::{JsonStream, StreamItem};
 use super::open_calls::OpenCall;
 use super::outcome::{FinishedRun, ProcessEnd};
@@ -284,8 +284,7 @@ impl OutputCapture {
         // Decide whether this JSON is a CLI event. If the output began with plain text, the JSON is taken as part of
         // the model's answer and ignored. JSON with a session ID is always an event: the text was then only a start-up
         // notice.
-        let session_keys = ["session_id", "sessionId", "thread_id", "conversation_id"];
-        let session = session_keys.iter().find_map(|key| result_fields(object)[key].as_str());
+        let session = session_id(object);
         if self.saw_text && self.last_event.is_none() && session.is_none() {
             return;
         }

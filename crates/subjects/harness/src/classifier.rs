@@ -27,7 +27,10 @@ use super::usage::TokenUsage;
 use super::work::{self, WorkShortfall};
 use super::{cause, remedy, resume};
 use jiff::ZonedDateTime;
+use super::narration::Narrator;
+use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_untrusted::mask::KnownSecrets;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_published::wrapper_notes::LoginFault;
 
@@ -92,6 +95,11 @@ impl<'a> Classifier<'a> {
     /// Creates an empty capture that parses this CLI's events.
     pub fn capture(&self) -> OutputCapture {
         OutputCapture::new(self.adapter)
+    }
+
+    /// Creates the narrator that writes this CLI's events to the log, with `secrets` masked.
+    pub fn narrator(&self, secrets: Arc<KnownSecrets>) -> Narrator {
+        Narrator::new(self.adapter, self.expects_json, secrets)
     }
 
     /// Whether the command runs the CLI directly, not through a script. This matters because a script may keep working

@@ -215,6 +215,12 @@ pub(super) fn result_fields(event: &Value) -> &Value {
     if event["event"] == "result" { &event["result"] } else { event }
 }
 
+/// The session that an event names. It is untrusted.
+pub(super) fn session_id(event: &Value) -> Option<&str> {
+    let keys = ["session_id", "sessionId", "thread_id", "conversation_id"];
+    keys.iter().find_map(|key| result_fields(event)[key].as_str())
+}
+
 /// The content of a JSON string. Empty for any other value.
 pub(super) fn json_text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()

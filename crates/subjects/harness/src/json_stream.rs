@@ -70,6 +70,14 @@ impl JsonStream {
         None
     }
 
+    pub const fn is_in_object(&self) -> bool {
+        self.object.is_some()
+    }
+
+    pub const fn is_at_line_start(&self) -> bool {
+        !self.mid_line
+    }
+
     /// Gives up on the current line, which is reported as text. Parsing resumes on the next line.
     fn skip_rest_of_line(&mut self) -> StreamItem {
         self.object = None;

@@ -24,6 +24,7 @@ pub mod fragments;
 mod json_stream;
 mod locks;
 pub mod login;
+mod narration;
 pub mod node_brief;
 mod open_calls;
 mod outcome;
@@ -56,6 +57,7 @@ pub use cause::is_request_too_large;
 pub use classifier::{Classifier, TickReport, classify};
 pub use error_text::error_line;
 pub use family::{default_model_vendor, model_vendor, selected_model};
+pub use narration::Narrator;
 pub use open_calls::OpenCall;
 pub use outcome::{FinishedRun, HOLLOW, ProcessEnd};
 pub use pattern::{FaultPattern, LineRegex, configured_patterns};
@@ -72,7 +74,6 @@ pub use tail::StreamTail;
 pub use tool_use::{CallCounts, FailedCall, ToolFailureKind, ToolUse};
 pub use transcript::Transcript;
 pub use usage::TokenUsage;
-pub use zeta_bft_untrusted::strip_controls;
 
 #[cfg(test)]
 mod tests;

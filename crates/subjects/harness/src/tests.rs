@@ -4,6 +4,7 @@
 mod adapters;
 mod crashes;
 mod cut_short;
+mod narration;
 mod open_calls;
 mod plain_commands;
 mod retries;

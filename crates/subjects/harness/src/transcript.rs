@@ -111,7 +111,7 @@ fn argument_lines(input: &Value) -> String {
 }
 
 /// Drops the end of a text that the parser may have cut, because half a secret would not be masked.
-fn whole_words(text: &str) -> String {
+pub(super) fn whole_words(text: &str) -> String {
     const MAX_TEXT_BYTES: usize = 12 * 1024;
     let kept = zeta_bft_untrusted::truncate_at_word(text, MAX_TEXT_BYTES);
     if kept.len() < text.len() { format!("{kept} […]") } else { text.to_owned() }

@@ -13,7 +13,7 @@ use super::tool_use::{FailedCall, ToolCall, ToolCounter, ToolEnd, ToolFailureKin
 use super::transcript::Transcript;
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
-const MAX_ANSWER: usize = 16 * 1024;
+pub(super) const MAX_ANSWER: usize = 16 * 1024;
 /// Only this many bytes of a failed tool's output are read.
 const MAX_TOOL_ERROR: usize = 400;
 
@@ -182,7 +182,7 @@ impl WorkEvidence {
         self.awaits_tool_result = false;
         self.open_calls.end(id);
         let output_head = zeta_bft_untrusted::truncate_at_word(output, MAX_TOOL_ERROR);
-        let end = if end == ToolEnd::Failed && DENIED.is_match(output_head) { ToolEnd::Denied } else { end };
+        let end = recognise_denial(end, output);
 
         let call = self.tools.counter.take_pending(id);
         let is_shell = call.as_ref().is_some_and(|call| call.kind == ToolKind::Shell);
@@ -414,6 +414,12 @@ impl ToolTally {
         self.last_was_denied = true;
         message.lines().next().unwrap_or_default().clone_into(&mut self.last_denial);
     }
+}
+
+/// How a call has ended. Most CLIs report a denial as a failure, and only its `output` tells the two apart.
+pub(super) fn recognise_denial(end: ToolEnd, output: &str) -> ToolEnd {
+    let output_head = zeta_bft_untrusted::truncate_at_word(output, MAX_TOOL_ERROR);
+    if end == ToolEnd::Failed && DENIED.is_match(output_head) { ToolEnd::Denied } else { end }
 }
 
 /// Whether a command that is reported as a success has probably failed. gemini gives no exit status if there is output.

@@ -1,16 +1,45 @@
 //! Masks the persona's own secrets. Its output reaches pages, the digest and other vendors' models, and only the
 //! wrapper knows which values are secret.
 
+use super::stored_passwords;
 use std::ffi::OsString;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use zeta_bft_rollback::home::cli_home;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
-/// The values of the secret variables of this process, and of those among `extra_env`.
+/// How long a command waits for the files with passwords. A slower read counts from its end.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many passwords stay known after they have left their files. A replaced token may still be valid.
+const MAX_FORMER_PASSWORDS: usize = 16;
+
+/// The passwords in the user's files, and then the former ones. They are kept here so that masking never waits for a
+/// disk.
+static STORED_PASSWORDS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Reads the user's files with passwords again, for [`collect`].
+pub(super) async fn read_stored_passwords() {
+    let reading = tokio::task::spawn_blocking(|| {
+        let mut current = stored_passwords::read(&cli_home());
+
+        let mut known = STORED_PASSWORDS.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|password| !current.contains(password));
+        current.extend(known.drain(..).take(MAX_FORMER_PASSWORDS));
+        *known = current;
+    });
+    let _ = tokio::time::timeout(READ_TIMEOUT, reading).await;
+}
+
+/// The user's stored passwords, and the values of the secret variables of this process and among `extra_env`.
 pub(crate) fn collect(extra_env: &[(String, OsString)]) -> KnownSecrets {
     let process_env = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
 
     let mut secrets = KnownSecrets::default();
     for (name, value) in process_env.chain(extra_env.iter().cloned()) {
         secrets.learn(&name, &value.to_string_lossy());
+    }
+    for password in STORED_PASSWORDS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        secrets.add(password);
     }
     secrets
 }

@@ -40,7 +40,8 @@ pub(crate) async fn run_tick(
     let run_once = |mut argv: Vec<String>| {
         let stdin = brief::move_to_stdin(job, &mut argv);
         let runner = &runner;
-        async move { runner.run_command(RunPurpose::Tick { watches, stdin }, &argv, limits, classifier.capture()).await }
+        let purpose = RunPurpose::Tick { watches, classifier, stdin };
+        async move { runner.run_command(purpose, &argv, limits, classifier.capture()).await }
     };
 
     let direct = find_direct_cli(&job.wrapper.settings, job.harness, command).await;

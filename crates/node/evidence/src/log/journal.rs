@@ -44,7 +44,7 @@ fn subject_filters(subject: &SubjectPolicy) -> Vec<String> {
         return vec![format!("--unit={unit}")];
     }
 
-    // A wrapper relays the model's answers and tool output, so take only what systemd itself says.
+    // A wrapper relays the model's answers and tool calls, so take only what systemd itself says.
     ["_PID=1", &format!("UNIT={unit}"), "+", SPAWN_FAILED, &format!("_SYSTEMD_UNIT={unit}")].map(str::to_owned).into()
 }
 

@@ -38,7 +38,7 @@ impl KnownSecrets {
     }
 
     /// Remembers each line of `value` that is neither too short nor harmless.
-    fn add(&mut self, value: &str) {
+    pub fn add(&mut self, value: &str) {
         let lines = value.lines().map(str::trim).filter(|line| line.len() >= MIN_LENGTH && !shapes::is_harmless(line));
         self.0.extend(lines.map(str::to_owned));
     }
@@ -70,7 +70,7 @@ impl KnownSecrets {
     }
 
     /// How many bytes at the end of `text` are the start of a known value, but not all of it.
-    pub fn partial_secret_len_at_end(&self, text: &[u8]) -> usize {
+    fn partial_secret_len_at_end(&self, text: &[u8]) -> usize {
         let longest_prefix_at_end =
             |form: &String| (1..form.len()).rfind(|length| text.ends_with(&form.as_bytes()[..*length]));
         self.plain_and_escaped().iter().filter_map(longest_prefix_at_end).max().unwrap_or(0)
