@@ -38,6 +38,48 @@ fn a_quiet_persona_reports_a_new_fault_with_or_without_posts() {
     }
 }
 
+/// Starts a committee in which otto reports with a CLI whose release ends with `body`.
+fn start_reporter(keys: &str, tables: &str, body: &str) -> Node {
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", body);
+    let dir = directory.path().display();
+    let otto = format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\n{KEYS}{keys}");
+    directory.up(&Config::default().observing().persona("otto", otto).with(tables), &[])
+}
+
+#[test]
+fn only_the_default_report_runs_without_tools_with_or_without_posts() {
+    for (keys, tables, has_tools) in [
+        ("", "", false),
+        ("", "[posts]\n", false),
+        ("permissions = 'edit'\n", "[posts]\n", true),
+        ("prompt = 'Read notes.txt.'\n", "", true),
+    ] {
+        let node = start_reporter(keys, tables, "answer");
+        await_quiet(&node);
+
+        let arguments = await_text(&node, "arguments", "--print");
+        assert_eq!(!arguments.contains(" --tools= --strict-mcp-config "), has_tools, "{keys}{tables}{arguments}");
+        assert!(has_tools || !await_text(&node, "prompts", "Report on").contains("Your memory is"), "it cannot read that");
+        assert!(!stdout(&node, &["status"]).contains("with tools on"));
+    }
+}
+
+#[test]
+fn a_cli_that_keeps_its_tools_still_reports_with_a_notice() {
+    let lacks_flag = r#"case $* in *--tools=*) echo "error: unknown option '--tools='" >&2; exit 1; esac; answer"#;
+    for (body, why) in [(lacks_flag, "its CLI has rejected `--tools`"), (GOOD, "a call worked although")] {
+        let node = start_reporter("", "", body);
+        await_quiet(&node);
+
+        let notice = format!("otto reports with tools on: {why}");
+        node.wait_until(PATIENCE, &notice, || stdout(&node, &["status"]).contains(&notice));
+        assert!(!node.log().contains("tick failed"));
+        let arguments = await_text(&node, "arguments", "--print");
+        assert!(arguments.lines().all(|line| line.contains("--strict-mcp-config")), "the other flags stay: {arguments}");
+    }
+}
+
 #[test]
 fn the_longest_prompt_and_rules_reach_the_cli_whole_together_with_a_brief() {
     let prompt = "🔥é\"x".repeat(100_000 / 8);

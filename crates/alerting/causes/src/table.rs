@@ -153,6 +153,8 @@ causes! {
     SettingsRestored = "settings_restored" => pages_as(Cause::Settings).action(NotNeeded);
     /// A running tick has printed nothing for some minutes.
     NoOutput = "no_output" => NO_PAGE.action(NotNeeded);
+    /// A persona only reports, but its CLI has not turned the model's tools off.
+    KeepsTools = "keeps_tools" => NO_PAGE.action(IfUnintended);
     Idle = "idle" => NO_PAGE.action(NotNeeded);
     CostLimit = "cost_limit" => warning(AT_ONCE).calm(minutes(3)).listed_as("idle");
     /// The operator has stopped the reminders of an open page.

@@ -19,6 +19,7 @@ use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
 const MAX_DISK_BLOCKS: usize = 4;
+const MAX_FLAG_BYTES: usize = 40;
 /// Fifteen lines of text, two for each disk block, and as much as two more for the keys and numbers.
 const MAX_BYTES: u64 = ((17 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
@@ -36,6 +37,9 @@ pub struct WrapperNotes {
     /// Whether the CLI has deny rules only in files that the persona can change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_only_own_rules: bool,
+    /// Why the model had tools in the last report, which should have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_tools: Option<KeptTools>,
     /// When the login of a claude subscription ends, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_ends_ms: Option<u64>,
@@ -202,6 +206,21 @@ pub enum TickObstacle {
     TaskLimit,
 }
 
+/// Why a model had tools in a tick that only reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeptTools {
+    /// No release of the CLI can turn its tools off.
+    NoFlag,
+    FlagRejected {
+        flag: String,
+    },
+    /// The file that a flag names could not be written.
+    FileNotWritten,
+    /// The CLI accepted every flag, and still ran a tool.
+    CallWorked,
+}
+
 /// Why the last tick's login was refused, if logging in again may not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -253,6 +272,11 @@ impl WrapperNotes {
         self.disk_blocks = std::mem::take(&mut self.disk_blocks).into_iter().take(MAX_DISK_BLOCKS).collect();
         for path in self.disk_blocks.values_mut().flat_map(|block| [&mut block.file, &mut block.mount_point]) {
             *path = untrusted::safe_line(path);
+        }
+
+        if let Some(KeptTools::FlagRejected { flag }) = &mut self.kept_tools {
+            flag.retain(|c| c.is_ascii_lowercase() || "-_=".contains(c));
+            flag.truncate(MAX_FLAG_BYTES);
         }
 
         self.settings.truncate(3);
@@ -383,6 +407,7 @@ mod tests {
                 timeout: Some(TimeoutNote { silence: Duration::MAX, open_call: Some(long()) }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
+                kept_tools: Some(KeptTools::FlagRejected { flag: long() }),
                 unloaded_rules: Some(long()),
                 failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()), is_warning: true }),
                 ..WrapperNotes::default()

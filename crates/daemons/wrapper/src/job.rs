@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_harness::settings::ReportingSettings;
-use zeta_bft_harness::{Harness, preset};
+use zeta_bft_harness::{Harness, preset, tools_off};
 use zeta_bft_host::paths::ServiceManager;
 
 /// Whose tick a job is, and on which CLI it runs.
@@ -37,6 +37,8 @@ pub(crate) struct TickJob {
     pub harness: Option<Harness>,
     /// Whether a preset has built `argv`.
     pub is_preset: bool,
+    /// Whether the tick has the report prompt and no permissions, so that its tools are turned off.
+    pub is_default_report: bool,
     pub time_limit: Duration,
     /// What is left of today's cost limits, in millionths of a dollar. `None` if none applies.
     pub cost_left_micros: Option<u64>,
@@ -63,7 +65,10 @@ impl TickJob {
         relay: OutputRelay,
         stopped: watch::Receiver<bool>,
     ) -> Self {
+        let settings = &wrapper.settings;
+        let preset_cli = settings.harness.filter(|_| settings.work.ends_with_prompt);
         Self {
+            is_default_report: preset_cli.is_some_and(|cli| tools_off::is_default_report(cli, &settings.command)),
             persona: wrapper.persona.clone(),
             role: TickRole::Own,
             argv: wrapper.settings.command.clone(),

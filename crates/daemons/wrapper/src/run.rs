@@ -4,6 +4,7 @@ pub mod brief;
 pub mod failed_call;
 pub mod session;
 pub mod spending;
+mod tools_off;
 
 use crate::job::TickJob;
 use crate::process::silence::{DiskSpaceState, FAIL_AFTER, StartupState};
@@ -15,6 +16,7 @@ use zeta_bft_harness::{
     self as harness, Classifier, OutputCapture, ProcessEnd, TickReport, VersionProbeResult, reading,
 };
 use zeta_bft_published::runaway::RunawayTick;
+use zeta_bft_published::wrapper_notes::KeptTools;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -35,6 +37,8 @@ pub(crate) struct FinishedTick {
     pub runaway: Option<RunawayTick>,
     /// Whether the CLI stayed silent although its disk, which was full during the run, has free space again.
     pub has_regained_disk_space: bool,
+    /// Set if the tick only reports, and its model had tools all the same.
+    pub kept_tools: Option<KeptTools>,
 }
 
 impl FinishedTick {
@@ -49,6 +53,7 @@ impl FinishedTick {
             ends_at_cost_limit: false,
             runaway: None,
             has_regained_disk_space: false,
+            kept_tools: None,
         }
     }
 
@@ -103,7 +108,7 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
     let classifier = Classifier::new(job.harness, &job.argv, settings.vendor.as_str(), &settings.patterns);
     let total = job.time_limit;
     let limits = TimeLimits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-    let mut run = session::run_tick(job, limits, &watches, &classifier).await?;
+    let (mut run, kept_tools) = session::run_tick(job, limits, &watches, &classifier).await?;
 
     let mut start = StartupState::Pending;
     let mut room = DiskSpaceState::Enough;
@@ -158,7 +163,7 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
             _ => failure,
         });
     }
-    Some(FinishedTick { startup: start, ..FinishedTick::new(run, report) })
+    Some(FinishedTick { startup: start, kept_tools, ..FinishedTick::new(run, report) })
 }
 
 /// Runs the version probe in place of a skipped tick. A failed probe counts as a failed tick.

@@ -363,6 +363,9 @@ impl TickPipeline {
         if let Some(runaway) = finished.runaway.clone() {
             self.schedule.blocks.add(&job.persona, runaway).await;
         }
+        if job.is_default_report {
+            self.notes.kept_tools.clone_from(&finished.kept_tools);
+        }
         self.notes.is_silent &= finished.run.ended == ProcessEnd::TimedOut;
         if job.role == TickRole::Own {
             self.keeper.cli.record_run(finished.startup.is_prompt()).await;

@@ -47,6 +47,7 @@ pub mod settings;
 pub mod settings_files;
 mod tail;
 mod tool_use;
+pub mod tools_off;
 mod transcript;
 mod usage;
 mod wordings;

@@ -13,8 +13,8 @@ pub use answer::{RunbookChoice, extract_answer, strip_code_fence};
 pub use prompt::CliQuestion;
 pub use safety::{help_command, missing_safety_flag};
 
-use crate::Harness;
-use crate::adapter::{QuestionContext, QuestionExtras};
+use crate::adapter::QuestionContext;
+use crate::{Harness, tools_off};
 use std::path::Path;
 
 #[derive(Debug)]
@@ -44,13 +44,16 @@ pub fn build_command(
     let schema = question.answer_schema().to_string();
     let kept = model_options(cli, tick_argv);
     let mode = &adapter.question;
-    let QuestionExtras { arguments, file } =
-        (mode.extras)(&QuestionContext { schema: &schema, directory, kept_options: &kept, read_config: &read_config });
+    let context = QuestionContext { schema: &schema, directory, kept_options: &kept, read_config: &read_config };
+    let extras = (mode.extras)(&context);
+    let tools_off = tools_off::for_question(cli, &context);
+    let file = extras.file.or(tools_off.file);
 
     let program = [tick_argv.first().map_or(adapter.program, String::as_str)];
     let mut argv: Vec<_> =
         [&program[..], adapter.headless_args, mode.flags].concat().into_iter().map(str::to_owned).collect();
-    argv.extend(arguments);
+    argv.extend(extras.arguments);
+    argv.extend(tools_off.arguments);
     argv.extend(kept.into_iter().flatten().map(str::to_owned));
     if !question.is_private() {
         adapter.push_prompt(&mut argv, &question.prompt());
@@ -64,7 +67,7 @@ pub fn build_command(
 
 /// The options that select the model and its endpoint, as flag and value pairs. They are taken from the command line of
 /// a normal tick.
-fn model_options(cli: Harness, tick_argv: &[String]) -> Vec<[&str; 2]> {
+pub(crate) fn model_options(cli: Harness, tick_argv: &[String]) -> Vec<[&str; 2]> {
     let words: Vec<_> = tick_argv.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
     let keeps_option = cli.adapter().question.keeps_option;
 

@@ -19,6 +19,7 @@ const SESSION_ARGUMENTS: &[&str] = &[
     "fork",
     "resume",
 ];
+const CONFIG_FLAG: &str = "--config=";
 static USAGE_ERROR: Pattern =
     Pattern::new(r"^(error: )?(unknown|unexpected|unrecognized|found|the) (option|argument|flag)|^error: --");
 
@@ -69,15 +70,35 @@ pub fn insert_flags(cli: Harness, argv: &[String], flags: &[String]) -> Vec<Stri
     [options, flags, prompt].concat()
 }
 
-/// Whether the CLI rejected one of `flags` before it did anything, as a release that lacks the flag does.
-pub fn has_rejected_flag(cli: Harness, capture: &OutputCapture, flags: &[String]) -> bool {
+/// Those of `flags` that the CLI rejected before it did anything, as a release that lacks them does.
+pub fn rejected_flags(cli: Harness, capture: &OutputCapture, flags: &[String]) -> Vec<String> {
     if capture.last_event.is_some() || has_transcript(cli.adapter(), capture.stderr()) {
-        return false;
+        return Vec::new();
     }
 
-    let names: Vec<_> = flags.iter().filter_map(|flag| flag.trim_start_matches('-').split('=').next()).collect();
-    let is_rejection = |line: &String| names.iter().any(|name| line.contains(name)) && USAGE_ERROR.is_match(line);
-    capture.stderr().lines().iter().any(is_rejection)
+    let lines = capture.stderr().lines();
+    let usage_errors = lines.iter().filter(|line| USAGE_ERROR.is_match(line));
+    let words = usage_errors.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '-'));
+    let named: Vec<_> = words.map(|word| word.trim_start_matches('-')).collect();
+
+    let is_named = |flag: &str| flag.trim_start_matches('-').split('=').next().is_some_and(|name| named.contains(&name));
+    let has_invalid_value = |flag: &str| {
+        let key = flag_name(flag).strip_prefix(CONFIG_FLAG);
+        key.is_some() && key == rejected_config_key(&lines)
+    };
+    flags.iter().filter(|flag| is_named(flag) || has_invalid_value(flag)).cloned().collect()
+}
+
+/// A flag without its value. codex's `--config` keeps the first part of its key.
+pub fn flag_name(flag: &str) -> &str {
+    let key_start = if flag.starts_with(CONFIG_FLAG) { CONFIG_FLAG.len() } else { 0 };
+    flag[key_start..].find(['=', '.']).map_or(flag, |length| &flag[..key_start + length])
+}
+
+/// The first part of the key whose value codex cannot load, which it names on the line after its error.
+fn rejected_config_key(stderr: &[String]) -> Option<&str> {
+    let [_, place] = stderr.array_windows().find(|[error, _]| error.starts_with("Error loading config"))?;
+    place.strip_prefix("in `")?.split(['`', '.']).next()
 }
 
 /// Whether `id` is a UUID. Nothing else that a CLI prints may become part of a path.
@@ -131,7 +152,27 @@ mod tests {
             let (cli, argv) = parse(line);
             let mut capture = OutputCapture::default();
             capture.push_stderr(stderr.as_bytes());
-            assert_eq!(has_rejected_flag(cli, &capture, &no_storage_flags(cli, &argv, "ID")), expected, "{stderr}");
+            let rejected = rejected_flags(cli, &capture, &no_storage_flags(cli, &argv, "ID"));
+            assert_eq!(rejected.len(), usize::from(expected), "{stderr}");
+        }
+    }
+
+    /// codex's errors were recorded from 0.110.0. grok's is constructed.
+    #[test]
+    fn only_the_flag_that_an_error_names_is_rejected() {
+        let invalid_value =
+            "Error loading config.toml: invalid type: boolean `false`, expected struct AgentRoleToml\nin `agents`\n";
+        for (cli, stderr, expected) in [
+            (Harness::Codex, "error: unexpected argument '--ignore-rules' found", "--ignore-rules"),
+            (Harness::Codex, invalid_value, "--config=agents"),
+            (Harness::Grok, "error: unexpected argument '--disallowed-tools' found", "--disallowed-tools"),
+        ] {
+            let flags = crate::tools_off::for_tick(cli, &[], "/run".as_ref(), |_| String::new()).arguments;
+            let mut capture = OutputCapture::default();
+            capture.push_stderr(stderr.as_bytes());
+
+            let rejected = rejected_flags(cli, &capture, &flags);
+            assert_eq!(Vec::from_iter(rejected.iter().map(|flag| flag_name(flag))), [expected]);
         }
     }
 }

@@ -14,7 +14,7 @@ use zeta_bft_published::settings_note::{
 };
 use zeta_bft_published::stuck::SilentTick;
 use zeta_bft_published::wrapper_notes::{
-    CliChange, CliChangeStage, FailedCallsNote, IdleReason, SpentLimit, Stall, WrapperNotes,
+    CliChange, CliChangeStage, FailedCallsNote, IdleReason, KeptTools, SpentLimit, Stall, WrapperNotes,
 };
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
@@ -70,7 +70,8 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
     let cli = notes.cli.as_ref().map(|change| cli_change_problem(name, change, uid));
     let rules = notes.unloaded_rules.as_deref().map(|error| unloaded_rules_problem(name, error));
     let no_output = notes.no_output.and_then(|no_output| no_output_notice(name, no_output));
-    [cli, stall, silence, no_output, calls, check, cost.or(idle), rules].into_iter().flatten()
+    let tools = notes.kept_tools.as_ref().map(|kept| kept_tools_notice(name, kept));
+    [cli, stall, silence, no_output, calls, check, cost.or(idle), rules, tools].into_iter().flatten()
 }
 
 /// The warning about a persona that makes no progress. If none of its tool calls succeeds, it says that instead.
@@ -99,6 +100,23 @@ fn no_output_notice(name: &PersonaId, no_output: SilentTick) -> Option<Problem> 
     let text = format!("{name}: {}", no_output.text(clock::unix_ms())?);
     let next_step = "No action is needed. A CLI may print nothing while its model thinks or a command runs.";
     Some(Problem::new(Cause::NoOutput, Severity::Notice, text, next_step).with_start(Some(no_output.since_ms)))
+}
+
+fn kept_tools_notice(name: &PersonaId, kept: &KeptTools) -> Problem {
+    let (why, next_step) = match kept {
+        KeptTools::NoFlag => {
+            ("its CLI cannot turn them off".to_owned(), "Deny them in the CLI's settings, or use another `harness`.")
+        }
+        KeptTools::FlagRejected { flag } => (format!("its CLI has rejected `{flag}`"), "Update the CLI."),
+        KeptTools::FileNotWritten => {
+            ("the file that turns them off cannot be written".to_owned(), "Free space in /run (`df -h /run`).")
+        }
+        KeptTools::CallWorked => (
+            "a call worked although they were turned off".to_owned(),
+            "Check its `extra_args`, and deny the tools in the CLI's settings.",
+        ),
+    };
+    Problem::new(Cause::KeepsTools, Severity::Notice, format!("{name} reports with tools on: {why}"), next_step)
 }
 
 /// Replaces the next step of a stall if the persona's disk was full. That file system may have no page of its own.

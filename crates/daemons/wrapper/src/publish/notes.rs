@@ -13,7 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_judge::TickVerdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
 use zeta_bft_published::stuck::{SilentTick, TimeoutNote};
-use zeta_bft_published::wrapper_notes::WrapperNotes;
+use zeta_bft_published::wrapper_notes::{KeptTools, WrapperNotes};
 
 /// How long a tick may print nothing before that is shown.
 const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
@@ -32,6 +32,8 @@ pub(crate) struct NotesFile {
     /// that keeps hanging gets only one warning.
     pub is_silent: bool,
     pub full_disks: BTreeSet<String>,
+    /// Why the model had tools in the last report that this wrapper ran. That may be a guest's.
+    pub kept_tools: Option<KeptTools>,
     written: Option<WrapperNotes>,
 }
 
@@ -89,6 +91,7 @@ impl NotesFile {
             self.verdict.as_ref().is_some_and(|verdict| verdict.error_names_changed_files);
         notes.is_silent = self.is_silent;
         notes.full_disks.clone_from(&self.full_disks);
+        notes.kept_tools.clone_from(&self.kept_tools);
         notes.no_output = self.no_output;
         notes.timeout.clone_from(&self.timeout);
         notes.stall_cause = notes.stall.and_then(|stall| self.recent_calls.stall_cause(stall.ticks));

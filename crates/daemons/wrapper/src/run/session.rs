@@ -4,6 +4,7 @@
 //! question's directory, or is that of the CLI's temporary files, and if the file is not older than the run.
 
 use super::brief;
+use super::tools_off::ToolSwitch;
 use crate::job::TickJob;
 use crate::process::program::ProgramFile;
 use crate::process::{CommandRun, RunPurpose, TickWatches, TimeLimits};
@@ -11,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
 use zeta_bft_harness::adapter::SessionStorage;
-use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Classifier, Harness, ProcessEnd, rule_errors, sessions};
 use zeta_bft_host::clock;
+use zeta_bft_published::wrapper_notes::KeptTools;
 use zeta_bft_rollback::home::cli_home;
 
 /// File times come from a coarse clock, so a new file can seem slightly older than the run that created it.
@@ -28,13 +29,14 @@ struct DirectCli {
 }
 
 /// Runs a tick's command, and leaves no needless session behind. A CLI that is run directly gets extra flags, and is
-/// run again without them if it rejects one. `None` if the tick is stopped first.
+/// run again without any that it rejects. Also returns why a report's model had tools. `None` if the tick is stopped
+/// first.
 pub(crate) async fn run_tick(
     job: &TickJob,
     limits: TimeLimits,
     watches: &TickWatches,
     classifier: &Classifier<'_>,
-) -> Option<CommandRun> {
+) -> Option<(CommandRun, Option<KeptTools>)> {
     let command = &job.argv;
     let runner = job.runner();
     let run_once = |mut argv: Vec<String>| {
@@ -44,38 +46,43 @@ pub(crate) async fn run_tick(
         async move { runner.run_command(purpose, &argv, limits, classifier.capture()).await }
     };
 
-    let direct = find_direct_cli(&job.wrapper.settings, job.harness, command).await;
-    let (Some(DirectCli { cli, keeps_sessions }), Some(new_id)) = (direct, random_uuid()) else {
-        return run_once(command.clone()).await;
+    let Some(DirectCli { cli, keeps_sessions }) = find_direct_cli(job).await else {
+        return Some((run_once(command.clone()).await?, None));
     };
 
     let session = SessionCleanup::begin(cli);
-    let mut flags = if keeps_sessions { Vec::new() } else { sessions::no_storage_flags(cli, command, &new_id) };
-    flags.extend(rule_errors::addable_hook_flag(cli, command).map(str::to_owned));
-    let mut run = run_once(sessions::insert_flags(cli, command, &flags)).await?;
-
-    if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
-        tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = run_once(command.clone()).await?;
+    let tools = job.unless_stopped(ToolSwitch::prepare(job, cli)).await?;
+    let new_id = random_uuid();
+    let mut flags = tools.flags.clone();
+    if !keeps_sessions && let Some(new_id) = &new_id {
+        flags.extend(sessions::no_storage_flags(cli, command, new_id));
     }
+    flags.extend(rule_errors::addable_hook_flag(cli, command).map(str::to_owned));
+
+    let run = loop {
+        let run = run_once(sessions::insert_flags(cli, command, &flags)).await?;
+        let rejected = sessions::rejected_flags(cli, &run.capture, &flags);
+        if rejected.is_empty() || !matches!(run.ended, ProcessEnd::Exited(1..)) {
+            break run;
+        }
+        tracing::info!(persona = %runner.persona, ?rejected, "this release of the CLI lacks a flag; running it without");
+        flags.retain(|flag| !rejected.contains(flag));
+    };
 
     if !keeps_sessions {
-        let has_given_id = flags.iter().any(|flag| flag.ends_with(new_id.as_str()));
-        let given_id = if has_given_id { Some(new_id.as_str()) } else { None };
+        let given_id = new_id.as_deref().filter(|id| flags.iter().any(|flag| flag.ends_with(id)));
         session.remove_files(run.capture.session_id().or(given_id), None).await;
     }
-    Some(run)
+    let kept_tools = tools.kept_tools(&run, &flags);
+    Some((run, kept_tools))
 }
 
-/// Finds the CLI that `command` runs directly, and whether its sessions must be kept.
-async fn find_direct_cli(
-    settings: &PersonaSettings,
-    harness: Option<Harness>,
-    command: &[String],
-) -> Option<DirectCli> {
-    let is_preset = settings.work.ends_with_prompt;
-    let cli = match harness {
-        Some(cli) if is_preset => cli,
+/// Finds the CLI that the job's command runs directly, and whether its sessions must be kept.
+async fn find_direct_cli(job: &TickJob) -> Option<DirectCli> {
+    let settings = &job.wrapper.settings;
+    let command = &job.argv;
+    let cli = match job.harness {
+        Some(cli) if job.is_preset => cli,
         _ => Harness::from_command(command)?,
     };
     if settings.keep_sessions || sessions::relies_on_sessions(cli, command) {
@@ -83,8 +90,10 @@ async fn find_direct_cli(
     }
 
     // The program may be a shell script that adds arguments of its own.
-    let program = ProgramFile::find(command.first()?, settings.working_dir.as_deref()).await?;
-    let resumes = program.commands_forwarding_arguments().any(|words| sessions::relies_on_sessions(cli, &words));
+    let program = ProgramFile::find(command.first()?, settings.working_dir.as_deref()).await;
+    let resumes = program.is_none_or(|program| {
+        program.commands_forwarding_arguments().any(|words| sessions::relies_on_sessions(cli, &words))
+    });
     Some(DirectCli { cli, keeps_sessions: resumes })
 }
 

@@ -4,11 +4,15 @@ use std::path::Path;
 
 #[derive(Debug)]
 pub struct QuestionMode {
-    /// The flags that keep the model from acting.
+    /// The flags that turn the model's tools off. A tick that only reports gets them too. `{dir}` stands for the
+    /// directory with the file of `tool_extras`.
+    pub tool_flags: &'static [&'static str],
+    pub tool_extras: fn(&QuestionContext<'_>) -> QuestionExtras,
+    /// The further flags of a question, such as those that keep the user's hooks and memory out of it.
     pub flags: &'static [&'static str],
     /// Those of `flags` that the CLI accepts, but leaves out of its help.
     pub hidden_flags: &'static [&'static str],
-    /// Whether `flags` keep the model from running commands and from using file or network tools.
+    /// Whether `tool_flags` keep the model from running commands and from using file or network tools.
     pub is_without_tools: bool,
     /// Whether it can be started in one directory and work in another. `extras` then tells it where to work.
     pub changes_directory: bool,

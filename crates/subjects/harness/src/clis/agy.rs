@@ -93,6 +93,8 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: None,
     },
     question: QuestionMode {
+        tool_flags: &[],
+        tool_extras: |_| QuestionExtras::default(),
         // Plan mode is reported to stop edits, but not the shell, the read tools or MCP servers.
         flags: &["--mode", "plan"],
         hidden_flags: &[],

@@ -142,7 +142,9 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: Some(LOGIN_EXPIRY),
     },
     question: QuestionMode {
-        flags: &["--safe-mode", "--tools=", "--strict-mcp-config", "--no-session-persistence"],
+        tool_flags: &["--tools=", "--strict-mcp-config"],
+        tool_extras: |_| QuestionExtras::default(),
+        flags: &["--safe-mode", "--no-session-persistence"],
         hidden_flags: &[],
         is_without_tools: true,
         changes_directory: false,

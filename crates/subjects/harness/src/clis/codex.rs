@@ -118,19 +118,23 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: None,
     },
     question: QuestionMode {
-        // An automatic reviewer would approve writes beyond the sandbox, and the `notify` program gets the prompt.
-        flags: &[
+        tool_flags: &[
             "--sandbox=read-only",
-            "--ephemeral",
             "--ignore-rules",
             "--config=approval_policy=never",
+            // An automatic reviewer would approve writes beyond the sandbox.
             "--config=approvals_reviewer=user",
-            "--config=notify=[]",
-            "--config=project_doc_max_bytes=0",
             "--config=web_search=disabled",
             DISABLE_FEATURES,
-            // Newer models get subagents whatever `features` says, and skills are a kind of memory.
+            // Newer models get subagents whatever `features` says.
             "--config=agents.enabled=false",
+        ],
+        tool_extras: |question| QuestionExtras { arguments: vec![disable_mcp_option(question)], file: None },
+        // The `notify` program gets the prompt, and skills are a kind of memory.
+        flags: &[
+            "--ephemeral",
+            "--config=notify=[]",
+            "--config=project_doc_max_bytes=0",
             "--config=skills.include_instructions=false",
         ],
         hidden_flags: &[],
@@ -157,7 +161,6 @@ fn question_extras(question: &QuestionContext<'_>) -> QuestionExtras {
     let arguments = vec![
         format!("--cd={}", question.directory.display()),
         format!("--output-schema={}", question.directory.join("schema.json").display()),
-        disable_mcp_option(question),
     ];
     QuestionExtras { arguments, file: Some(("schema.json", question.schema.to_owned())) }
 }

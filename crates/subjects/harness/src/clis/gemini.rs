@@ -118,18 +118,19 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: None,
     },
     question: QuestionMode {
-        flags: &[
-            "--skip-trust",
+        tool_flags: &[
             "--approval-mode=default",
-            "--policy=policy.toml",
+            "--policy={dir}/policy.toml",
             "--extensions=none",
             "--allowed-mcp-server-names=none",
         ],
+        tool_extras: |_| QuestionExtras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL_POLICY.to_owned())) },
+        flags: &["--skip-trust"],
         hidden_flags: &[],
         is_without_tools: true,
         changes_directory: false,
         keeps_option: |_, _| false,
-        extras: |_| QuestionExtras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL_POLICY.to_owned())) },
+        extras: |_| QuestionExtras::default(),
         stdin_flag: None,
         isolation: QuestionIsolation::EmptyHome(EmptyHome {
             variable: "GEMINI_CLI_HOME",

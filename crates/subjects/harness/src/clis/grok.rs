@@ -103,16 +103,15 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     question: QuestionMode {
         // Allow only `todo_write`, which touches nothing outside the conversation. Forbid `search_tool` and `use_tool`,
         // because they reach MCP servers.
-        flags: &[
-            "--agent=./agent.md",
-            "--no-memory",
-            "--verbatim",
+        tool_flags: &[
             "--tools=todo_write",
             "--disallowed-tools=search_tool,use_tool",
             "--no-subagents",
             "--disable-web-search",
             "--permission-mode=dontAsk",
         ],
+        tool_extras: |_| QuestionExtras::default(),
+        flags: &["--agent=./agent.md", "--no-memory", "--verbatim"],
         hidden_flags: &["--no-memory"],
         is_without_tools: true,
         changes_directory: false,

@@ -89,6 +89,8 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: None,
     },
     question: QuestionMode {
+        tool_flags: &[],
+        tool_extras: |_| QuestionExtras::default(),
         // It keeps its read tools and MCP servers.
         flags: &["--trust-tools="],
         hidden_flags: &[],

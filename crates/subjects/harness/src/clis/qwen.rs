@@ -90,7 +90,9 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
         expiry: None,
     },
     question: QuestionMode {
-        flags: &["--safe-mode", "--approval-mode=default", "--max-tool-calls=0", "--chat-recording=false"],
+        tool_flags: &["--approval-mode=default", "--max-tool-calls=0"],
+        tool_extras: |_| QuestionExtras::default(),
+        flags: &["--safe-mode", "--chat-recording=false"],
         hidden_flags: &[],
         is_without_tools: true,
         changes_directory: false,

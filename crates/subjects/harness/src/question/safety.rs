@@ -20,7 +20,7 @@ pub fn missing_safety_flag(cli: Harness, help: &str) -> Option<&'static str> {
     }
 
     let mode = &cli.adapter().question;
-    let names = mode.flags.iter().filter_map(|flag| flag.split('=').next());
+    let names = mode.flags.iter().chain(mode.tool_flags).filter_map(|flag| flag.split('=').next());
     let mut expected = names.filter(|name| name.starts_with("--") && !mode.hidden_flags.contains(name));
     expected.find(|name| !listed.contains(name))
 }

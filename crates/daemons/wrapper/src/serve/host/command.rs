@@ -3,6 +3,7 @@
 
 use crate::job::{TickJob, TickRole};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_harness::{Harness, Permissions, PresetOptions, preset};
 use zeta_bft_net::v1::TickName;
@@ -88,7 +89,15 @@ pub(super) fn build_job(
         Some(prompt) if prompt != preset::default_prompt(harness) => prompt,
         _ => default_prompt,
     };
-    let prompt = format!("{}\n\n{brief_hint}: {}\n{introduction}", task, workspace.brief_file().display());
+    let extra_argv = [&[String::new()], &extra_args[..]].concat();
+    let has_permissions = permissions != Permissions::Default || !harness.is_read_only(&extra_argv);
+    // Without `brief`, the model needs a tool to read its brief.
+    job.is_default_report = task == REPORT_PROMPT && reporting.brief && !has_permissions;
+    let prompt = if job.is_default_report {
+        format!("{task}\n\nYou are {}.\n{}", tick.persona, rules_section(profile))
+    } else {
+        format!("{task}\n\n{brief_hint}: {}\n{introduction}", workspace.brief_file().display())
+    };
 
     let preset_model = preset.and_then(|preset| preset.model.as_ref());
     let invocation = PresetOptions {
@@ -113,12 +122,15 @@ pub(super) fn build_job(
 
 /// The persona's name, rules and memory directory, for the end of the prompt and the top of the brief.
 fn introduction(persona: &str, profile: &PersonaProfile, workspace: &TickWorkspace) -> String {
-    let rules = profile.rules.as_ref().map(|rules| format!("\nYour rules:\n{}\n", rules.trim_end()));
     format!(
         "You are {persona}. Your memory is the directory {}. Text files there are kept for your next tick, which another \
          vendor's model may run (at most {MAX_FILES} files and {} KiB; no secrets).\n{}",
         workspace.memory_dir().display(),
         MAX_TOTAL_BYTES / 1024,
-        rules.unwrap_or_default()
+        rules_section(profile)
     )
+}
+
+fn rules_section(profile: &PersonaProfile) -> String {
+    profile.rules.as_ref().map(|rules| format!("\nYour rules:\n{}\n", rules.trim_end())).unwrap_or_default()
 }
