@@ -60,7 +60,10 @@ fn only_the_default_report_runs_without_tools_with_or_without_posts() {
 
         let arguments = await_text(&node, "arguments", "--print");
         assert_eq!(!arguments.contains(" --tools= --strict-mcp-config "), has_tools, "{keys}{tables}{arguments}");
-        assert!(has_tools || !await_text(&node, "prompts", "Report on").contains("Your memory is"), "it cannot read that");
+        assert!(
+            has_tools || !await_text(&node, "prompts", "Report on").contains("Your memory is"),
+            "it cannot read that"
+        );
         assert!(!stdout(&node, &["status"]).contains("with tools on"));
     }
 }
@@ -76,7 +79,10 @@ fn a_cli_that_keeps_its_tools_still_reports_with_a_notice() {
         node.wait_until(PATIENCE, &notice, || stdout(&node, &["status"]).contains(&notice));
         assert!(!node.log().contains("tick failed"));
         let arguments = await_text(&node, "arguments", "--print");
-        assert!(arguments.lines().all(|line| line.contains("--strict-mcp-config")), "the other flags stay: {arguments}");
+        assert!(
+            arguments.lines().all(|line| line.contains("--strict-mcp-config")),
+            "the other flags stay: {arguments}"
+        );
     }
 }
 

@@ -36,6 +36,8 @@ const REAP_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for remaining output after all processes have exited.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for a tick, whose remaining output must also be masked.
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a command ended, and what it printed.
 #[derive(Debug)]
@@ -232,9 +234,9 @@ impl CommandRunner<'_> {
         if survivors > 0 {
             tracing::error!(persona = %self.persona, processes = survivors, "processes of the tick survived SIGKILL");
         }
+        let drain_timeout = if watches.is_some() { LOG_DRAIN_TIMEOUT } else { OUTPUT_DRAIN_TIMEOUT };
         // Unfinished readers are aborted when `readers` is dropped.
-        let _ =
-            tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, async { while readers.join_next().await.is_some() {} }).await;
+        let _ = tokio::time::timeout(drain_timeout, async { while readers.join_next().await.is_some() {} }).await;
 
         // The command may have stored a new password.
         own_secrets::read_stored_passwords().await;

@@ -18,6 +18,7 @@ use super::adapter::{CliAdapter, ErrorLayout};
 use super::capture::OutputCapture;
 use super::error_text::{self, CliError};
 use super::events::CliEvent;
+use super::narration::Narrator;
 use super::outcome::{FinishedRun, HOLLOW, ProcessEnd};
 use super::pattern::{FaultPattern, configured_patterns};
 use super::preset::{self, Harness};
@@ -27,12 +28,11 @@ use super::usage::TokenUsage;
 use super::work::{self, WorkShortfall};
 use super::{cause, remedy, resume};
 use jiff::ZonedDateTime;
-use super::narration::Narrator;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_untrusted::mask::KnownSecrets;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_published::wrapper_notes::LoginFault;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// If a command exits 0, fault patterns are matched only if it printed at most this many bytes.
 const SHORT_OUTPUT_BYTES: u64 = 300;

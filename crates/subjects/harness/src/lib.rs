@@ -75,6 +75,7 @@ pub use tail::StreamTail;
 pub use tool_use::{CallCounts, FailedCall, ToolFailureKind, ToolUse};
 pub use transcript::Transcript;
 pub use usage::TokenUsage;
+pub use zeta_bft_untrusted::strip_controls;
 
 #[cfg(test)]
 mod tests;

@@ -81,7 +81,8 @@ pub fn rejected_flags(cli: Harness, capture: &OutputCapture, flags: &[String]) -
     let words = usage_errors.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '-'));
     let named: Vec<_> = words.map(|word| word.trim_start_matches('-')).collect();
 
-    let is_named = |flag: &str| flag.trim_start_matches('-').split('=').next().is_some_and(|name| named.contains(&name));
+    let is_named =
+        |flag: &str| flag.trim_start_matches('-').split('=').next().is_some_and(|name| named.contains(&name));
     let has_invalid_value = |flag: &str| {
         let key = flag_name(flag).strip_prefix(CONFIG_FLAG);
         key.is_some() && key == rejected_config_key(&lines)

@@ -32,7 +32,8 @@ impl ToolSwitch {
         let preparing = tokio::task::spawn_blocking(move || {
             let directory = std::path::absolute(directory)?;
             let user_dir = cli.adapter().files.user_dir.path(&cli_home(), path_variable);
-            let read_config = |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
+            let read_config =
+                |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
 
             let extras = tools_off::for_tick(cli, &argv, &directory, read_config);
             if let Some((name, text)) = extras.file {

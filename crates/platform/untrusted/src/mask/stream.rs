@@ -74,7 +74,7 @@ mod tests {
             ("it is plum and pear\n", &["it is [masked]"][..]),
             ("it is plum \u{1b}[1mand\u{200b} pear\n", &["it is [masked]"]),
             ("killed at plum and p", &["killed at [masked]"]),
-            ("https://otto:hunter2@git\r\n\nok", &["https://otto:[masked]@git", "", "ok"]),
+            ("https://otto:hunter2@git\r\n\nok", &["https://[masked]@git", "", "ok"]),
             ("password:\n  swordfish\nok\n", &["password:", "  [masked]", "ok"]),
         ] {
             assert_eq!(masked_lines(stream), expected, "{stream:?}");

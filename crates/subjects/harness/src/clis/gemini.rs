@@ -124,7 +124,10 @@ pub(crate) static ADAPTER: CliAdapter = CliAdapter {
             "--extensions=none",
             "--allowed-mcp-server-names=none",
         ],
-        tool_extras: |_| QuestionExtras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL_POLICY.to_owned())) },
+        tool_extras: |_| QuestionExtras {
+            arguments: Vec::new(),
+            file: Some(("policy.toml", DENY_ALL_POLICY.to_owned())),
+        },
         flags: &["--skip-trust"],
         hidden_flags: &[],
         is_without_tools: true,
