@@ -43,7 +43,9 @@ fn start_reporter(keys: &str, tables: &str, body: &str) -> Node {
     let directory = TestDir::new();
     publish(directory.path(), "claude", "1.0.0", body);
     let dir = directory.path().display();
-    let otto = format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\n{KEYS}{keys}");
+    let otto = format!(
+        "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '1s'\n{KEYS}{keys}"
+    );
     directory.up(&Config::default().observing().persona("otto", otto).with(tables), &[])
 }
 
