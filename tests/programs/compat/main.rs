@@ -15,6 +15,7 @@ mod observed;
 mod outages;
 mod runbooks;
 mod state;
+mod ticks;
 
 use std::path::PathBuf;
 use testkit::repository;
@@ -34,6 +35,7 @@ const V0_6: Release = Release("0.6.0");
 const V0_7: Release = Release("0.7.0");
 const V0_8: Release = Release("0.8.0");
 const V0_9: Release = Release("0.9.0");
+const V0_10: Release = Release("0.10.0");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

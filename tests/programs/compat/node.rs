@@ -79,7 +79,7 @@ impl Node {
     /// A copy of the node of the fifth or a later release. A restart has not helped lior, and the page about that is undelivered.
     pub fn with_outage(release: Release) -> Self {
         let node = Self { dir: unpack(release), up: None, _etcd: None };
-        node.set_pages(&node.read(PAGES));
+        node.set_pages(&node.read(node.pages_file()));
         node
     }
 
@@ -96,7 +96,12 @@ impl Node {
         let mut stored: Value = serde_json::from_str(released).unwrap();
         let queued_ms = items(&stored["queue"]).iter().filter_map(|it| it["queued_ms"].as_u64()).max().unwrap();
         postpone(&mut stored, zeta_bft_host::clock::unix_ms().saturating_sub(queued_ms));
-        fs::write(self.path(PAGES), stored.to_string()).unwrap();
+        fs::write(self.path(self.pages_file()), stored.to_string()).unwrap();
+    }
+
+    /// Where the release has left its pages. Up to 0.9.0, the warden kept them.
+    pub fn pages_file(&self) -> &'static str {
+        if self.path("pages.json").exists() { "pages.json" } else { PAGES }
     }
 
     pub fn read(&self, name: &str) -> String {

@@ -1,8 +1,8 @@
 //! Tests that what the fifth and later releases stored about outages opens without loss.
 
-use crate::node::{JOURNAL, Node, PAGES, items};
+use crate::node::{JOURNAL, Node, items};
 use crate::state::new_history;
-use crate::{Release, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
+use crate::{Release, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9, V0_10};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,14 +26,14 @@ fn field(file: &str, name: &str) -> String {
 
 #[test]
 fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
-    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9] {
+    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9, V0_10] {
         assert_outage_is_kept(release);
     }
 }
 
 fn assert_outage_is_kept(release: Release) {
     let mut node = Node::with_outage(release);
-    let spool = json(&node.read(PAGES));
+    let spool = json(&node.read(node.pages_file()));
     let notice: Notice = read_whole(&spool["queue"][0]["notice"].to_string());
     let lior = |node: &Node| json(&node.read("state/posts/state.json"))["state"]["personas"]["lior"].clone();
     let released = lior(&node);
@@ -64,7 +64,7 @@ fn assert_outage_is_kept(release: Release) {
 #[test]
 fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_pages() {
     let mut node = Node::with_news();
-    let spool = json(&node.read(PAGES));
+    let spool = json(&node.read(node.pages_file()));
     let notices = items(&spool["queue"]).iter().map(|queued| read_whole::<Notice>(&queued["notice"].to_string()));
     let notices: Vec<_> = notices.filter(|notice| notice.destination.config_key() == "command").collect();
 
@@ -107,9 +107,9 @@ fn an_upgraded_node_still_knows_which_repairs_helped() {
 
 #[test]
 fn an_upgraded_node_keeps_the_start_of_an_outage_that_has_paged() {
-    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9] {
+    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9, V0_10] {
         let mut node = Node::with_outage(release);
-        let paged_ms = json(&node.read(PAGES))["alerts"][0]["outage"]["since_ms"].as_u64().unwrap();
+        let paged_ms = json(&node.read(node.pages_file()))["alerts"][0]["outage"]["since_ms"].as_u64().unwrap();
 
         node.start_agents();
         let record = || zeta_bft_published::outages::read(&Paths::below(&node.path(""))).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Tests that state written by earlier releases opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9, V0_10};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,11 +49,14 @@ fn released_configurations_keep_their_policy_digests() {
         (V0_7, Node::with_outage(V0_7)),
         (V0_8, Node::with_outage(V0_8)),
         (V0_9, Node::with_outage(V0_9)),
+        (V0_10, Node::with_outage(V0_10)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
         for file in ["shipped.toml", "all-options.toml"] {
-            fs::write(node.path(file), with_old_default_ladders(&release.read(file))).unwrap();
+            let text = release.read(file);
+            let has_old_ladders = release.0 != V0_10.0;
+            fs::write(node.path(file), if has_old_ladders { with_old_default_ladders(&text) } else { text }).unwrap();
         }
         for line in release.read("policy-digests.txt").lines() {
             let (digest, file) = line.split_once(' ').unwrap();
