@@ -4,6 +4,7 @@ use super::daemon;
 use std::path::Path;
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::runtime;
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
@@ -35,8 +36,9 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     daemon::start_log();
     // Do not report the parser's error: it could quote a line with a secret URL.
-    let settings = zeta_bft_config::load(paths)
-        .map_err(|_| Failure::new("cannot load the configuration").hint("run `zeta-bft check-config`"))?;
+    let settings = PagerSettings::load(paths).map_err(|_| {
+        Failure::new("cannot load the configuration, nor its table [page]").hint("run `zeta-bft check-config`")
+    })?;
 
     daemon::block_on(args.parent, |shutdown| async move {
         notify(&[sd_notify::NotifyState::Ready]);

@@ -2,7 +2,7 @@
 
 use crate::{OVERLOADED, start, write};
 use serde_json::Value;
-use testkit::local::{stays_true, wait_until};
+use testkit::local::{Node, stays_true, wait_until};
 use testkit::webhook::Webhook;
 
 fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
@@ -44,6 +44,35 @@ fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
 
     webhook.answer(200);
     wait_until("the heartbeat resumes", || monitor.requests().len() > beats);
+}
+
+#[test]
+fn the_pager_starts_without_a_valid_configuration_and_pages_about_the_file() {
+    let patterns = "{ regex = 'x', reason = 'auth' },".repeat(201);
+    let too_many_patterns = format!("[personas.otto]\npatterns = [{patterns}]\n");
+
+    let running = [too_many_patterns.as_str(), "mode = act\n"].map(|fault| {
+        let webhook = Webhook::new(None);
+        let mut node = Node::new("a", &format!("webhook = '{}'\n", webhook.url("/")));
+        node.ask(&["init"]);
+        std::fs::create_dir_all(node.paths.conf_d()).unwrap();
+        write(&node, "etc/conf.d/edit.toml", fault);
+        write(&node, "state/last-valid-config.json", "{");
+        node.start(&["pager"]);
+        (webhook, node)
+    });
+
+    for (webhook, mut node) in running {
+        wait_until("the file pages", || !firing(&webhook, "config_invalid").is_empty());
+        let page = firing(&webhook, "config_invalid").remove(0);
+        assert!(page["text"].to_string().contains("conf.d/edit.toml") && page["severity"] == "critical", "{page}");
+
+        node.process = None;
+        write(&node, "etc/conf.d/edit.toml", "");
+        node.start_up();
+        let is_resolved = |end: &Value| end["cause"] == "config_invalid" && end["status"] == "resolved";
+        wait_until("the page is resolved", || webhook.accepted().iter().any(is_resolved));
+    }
 }
 
 #[test]

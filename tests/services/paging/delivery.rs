@@ -80,6 +80,26 @@ fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_m
 }
 
 #[test]
+fn a_destination_that_replaces_a_failing_one_gets_the_open_page_and_so_does_a_new_url() {
+    let [discord, slack, other_slack] = [(); 3].map(|()| Webhook::new(None));
+    discord.answer(503);
+    let node = start("discord = 'secret'\n");
+    write(&node, "etc/keys/page-discord-url", &discord.url("/"));
+    write(&node, "error", QUOTA);
+    wait_until("the page waits", || undelivered(&node, 1));
+
+    let has_page = |to: &Webhook| to.accepted().iter().any(|body| body.to_string().contains("a: otto is blocked"));
+    write(&node, "etc/keys/page-slack-url", &slack.url("/"));
+    write(&node, "etc/node.toml", &node.read("etc/node.toml").replace("discord =", "slack ="));
+    wait_until("Slack has it", || has_page(&slack) && undelivered(&node, 0));
+
+    write(&node, "etc/keys/page-slack-url", &other_slack.url("/"));
+    node.ask(&["test-page"]);
+    wait_until("the new URL has it", || has_page(&other_slack));
+    assert_eq!(node.read("pages").matches("otto is blocked").count(), 1);
+}
+
+#[test]
 fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     let mut node = start("command_resolved = true\n");
     node.process = None;

@@ -4,6 +4,7 @@ mod wording;
 
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_causes::{Cause, PageSeverity};
 use zeta_bft_core::protocol::types::Digest;
@@ -161,6 +162,10 @@ pub(crate) struct PageMessage {
     /// When the page was last raised, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) raised_ms: Option<u64>,
+    /// The destinations that have accepted this open page, or for which it is queued. Releases up to 0.10.0 did not
+    /// save them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queued_for: Option<BTreeSet<Destination>>,
     /// Whether the page was never sent, because another page reported the same full disk. Only release 0.4.0 saved
     /// such pages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -257,6 +262,14 @@ impl RetryAdvice {
     pub fn after(pause: Duration) -> Self {
         Self::After(pause.min(Duration::from_hours(1)))
     }
+}
+
+/// How one message fared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attempt {
+    /// How many of its notices the message named, counted from the first. The others did not fit.
+    pub named: usize,
+    pub result: Result<(), DeliveryError>,
 }
 
 /// Why a delivery failed.

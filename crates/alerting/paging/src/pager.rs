@@ -2,7 +2,7 @@
 //!
 //! * [`dispatch`] queues each notice for its destinations, and [`sent`] keeps the texts of the open alerts.
 //! * [`ack`] holds back the reminders that the operator does not want.
-//! * [`queue`] retries each destination separately. Delivery is at least once.
+//! * [`queue`] retries each destination separately. An open page is delivered at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] says when to tell a dead man's switch that the node works.
 

@@ -8,16 +8,17 @@ pub mod command;
 mod secret;
 mod services;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use secret::Secrets;
-pub use services::{PageOrigin, alertmanager_body, digest_fits, pagerduty_event};
+pub use services::{PageOrigin, alertmanager_body, fits_whole, pagerduty_event};
 
 use crate::destination::Destination;
 use crate::notice::{DeliveryError, Notice};
 use crate::settings::{DestinationAddress, PageSettings};
 use crate::url::Url;
 use secret::SecretFile;
+use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::Paths;
 
 /// Makes one attempt at delivering `notice`.
@@ -54,19 +55,10 @@ async fn deliver_over_http(
     address: &DestinationAddress,
     notice: &Notice,
 ) -> Result<(), DeliveryError> {
-    let secret = |kind| SecretFile::new(paths, notice.destination, kind);
-    let (url, shown_url) = match address {
-        DestinationAddress::Public(url) => (url.clone(), format!("{url:?}")),
-        DestinationAddress::Secret { line, lines } => {
-            let file = secret("url");
-            let shown_url = format!("the URL in {}", file.source.display());
-            let urls = secrets.lines(&file, *lines)?;
-            let text = urls.get(*line).ok_or_else(|| format!("{} is missing or empty", file.source.display()))?;
-            (Url::parse(text).map_err(|problem| format!("{shown_url} {problem}"))?, shown_url)
-        }
-    };
+    let token_file = SecretFile::new(paths, notice.destination, "token");
+    let (url, shown_url) = read_url(paths, secrets, notice.destination, address)?;
 
-    let token = if notice.destination.takes_token() { secrets.lines(&secret("token"), 1)?.pop() } else { None };
+    let token = if notice.destination.takes_token() { secrets.lines(&token_file, 1)?.pop() } else { None };
     let request =
         services::build_request(origin, notice, url, token).map_err(|problem| format!("{shown_url} {problem}"))?;
 
@@ -74,4 +66,33 @@ async fn deliver_over_http(
     let sent = tokio::time::timeout(settings.http_timeout, client::send(request, settings.ca.as_deref())).await;
     let sent = sent.unwrap_or_else(|_| Err(timed_out()));
     sent.map_err(|failure| DeliveryError { reason: format!("{shown_url}: {}", failure.reason), ..failure })
+}
+
+/// A destination's URL, and how an error may name it.
+fn read_url(
+    paths: &Paths,
+    secrets: &Secrets,
+    destination: Destination,
+    address: &DestinationAddress,
+) -> Result<(Url, String), DeliveryError> {
+    match address {
+        DestinationAddress::Public(url) => Ok((url.clone(), format!("{url:?}"))),
+        DestinationAddress::Secret { line, lines } => {
+            let file = SecretFile::new(paths, destination, "url");
+            let shown_url = format!("the URL in {}", file.source.display());
+            let urls = secrets.lines(&file, *lines)?;
+            let text = urls.get(*line).ok_or_else(|| format!("{} is missing or empty", file.source.display()))?;
+            Ok((Url::parse(text).map_err(|problem| format!("{shown_url} {problem}"))?, shown_url))
+        }
+    }
+}
+
+/// A digest of the URL of each page destination whose URL is known. A login in it does not count.
+pub fn address_digests(paths: &Paths, settings: &PageSettings, secrets: &Secrets) -> Vec<(Destination, u64)> {
+    let digest = |destination: Destination| {
+        let (url, _) = read_url(paths, secrets, destination, settings.addresses.get(&destination)?).ok()?;
+        let Digest(bytes) = Digest::sha256(format!("{}{}{}", url.authority, url.path, url.query).as_bytes());
+        Some((destination, u64::from_be_bytes(*bytes.first_chunk()?)))
+    };
+    settings.destinations().into_iter().filter_map(digest).collect()
 }

@@ -60,9 +60,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_outages::BadSpells;
 use zeta_bft_outages::OutageSpan;
 
-/// The next step while no configuration can be loaded.
-const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
-
 /// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
 pub struct SurveyedNode {
@@ -220,15 +217,15 @@ pub fn sort_by_importance(problems: &mut [Problem]) {
 }
 
 /// Collects problems with slow agents, the fleet, disks, rollbacks, page delivery, the rollout and the wrappers.
-/// `other_problems` come from the other sources. Reads files, so it may block.
-pub fn survey(node: &SurveyedNode, other_problems: &[Problem]) -> Vec<Problem> {
+/// Reads files, so it may block.
+pub fn survey(node: &SurveyedNode) -> Vec<Problem> {
     let slowness = slowness::too_slow_problem(&node.paths, &node.policy);
     slowness
         .into_iter()
         .chain(fleet::member_down_problem(node))
         .chain(disk::problems(node))
         .chain(overrides::problems(node))
-        .chain(pages::problems(node, other_problems))
+        .chain(pages::problems(node))
         .chain(rollout::failed_rollout_problem(node))
         .chain(wrappers::problems(node))
         .chain(activity::problems(node))

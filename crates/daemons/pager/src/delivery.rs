@@ -12,12 +12,12 @@ use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::task::JoinSet;
 use zeta_bft_alerter::ErrorDigest;
 use zeta_bft_causes::Cause;
-use zeta_bft_config::Settings;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::digest::ATTEMPT_LIMIT;
-use zeta_bft_paging::notice::{DeliveryError, Notice};
+use zeta_bft_paging::notice::{Attempt, DeliveryError, Notice};
 use zeta_bft_paging::send::{self, Secrets};
 use zeta_bft_paging::settings::DestinationAddress;
 use zeta_bft_report::digest::DailyDigest;
@@ -40,7 +40,7 @@ const HEARTBEATS_PER_READ: u32 = 10;
 pub(crate) struct Courier(Arc<CourierState>);
 
 struct CourierState {
-    settings: watch::Receiver<Arc<Settings>>,
+    settings: watch::Receiver<Arc<PagerSettings>>,
     secrets: Arc<SecretStore>,
     readers: Arc<Semaphore>,
     /// The texts of the pages that are being sent, by id.
@@ -50,7 +50,7 @@ struct CourierState {
 }
 
 impl Courier {
-    pub(crate) fn new(settings: watch::Receiver<Arc<Settings>>) -> Self {
+    pub(crate) fn new(settings: watch::Receiver<Arc<PagerSettings>>) -> Self {
         let secrets = SecretStore::new(settings.borrow().paths.clone());
         let readers = Arc::new(Semaphore::new(MAX_READERS));
         Self(Arc::new(CourierState {
@@ -62,7 +62,7 @@ impl Courier {
         }))
     }
 
-    fn settings(&self) -> Arc<Settings> {
+    fn settings(&self) -> Arc<PagerSettings> {
         Arc::clone(&self.0.settings.borrow())
     }
 
@@ -80,11 +80,25 @@ impl Courier {
         self.0.secrets.fresh(Duration::ZERO, secrets::READ_LIMIT).await;
     }
 
-    /// Sends `notices`, which are all for one destination, in one message.
-    pub(crate) async fn deliver(self, notices: Vec<Notice>) -> Result<(), DeliveryError> {
+    /// A digest of each destination's URL, by the secrets that were read last.
+    pub(crate) fn address_digests(&self) -> Vec<(Destination, u64)> {
+        let settings = self.settings();
+        send::address_digests(&settings.paths, &settings.page, &self.0.secrets.last_known())
+    }
+
+    /// Sends as many of `notices` as fit in one message. They are all for one destination.
+    pub(crate) async fn deliver(self, notices: Vec<Notice>) -> Attempt {
+        let count = notices.len();
         let (message, secrets) =
             tokio::join!(self.write_message(notices), self.0.secrets.fresh(SECRETS_AGE, SECRETS_PATIENCE));
-        self.send(&message?, &secrets).await
+        match message {
+            Ok((message, named)) => Attempt { named, result: self.send(&message, &secrets).await },
+            Err(error) => Attempt { named: count, result: Err(error) },
+        }
+    }
+
+    pub(crate) async fn deliver_one(self, notice: Notice) -> Result<(), DeliveryError> {
+        self.deliver(vec![notice]).await.result
     }
 
     pub(crate) async fn send_heartbeat(&self) -> Result<(), DeliveryError> {
@@ -106,12 +120,12 @@ impl Courier {
         result.map_err(|failure| DeliveryError { reason: untrusted::safe_line(&failure.reason), ..failure })
     }
 
-    /// The notice to send, with its final text.
-    async fn write_message(&self, notices: Vec<Notice>) -> Result<Notice, DeliveryError> {
+    /// The notice to send, with its final text, and how many of `notices` that names.
+    async fn write_message(&self, notices: Vec<Notice>) -> Result<(Notice, usize), DeliveryError> {
         if let [notice] = &notices[..]
             && notice.is_digest()
         {
-            return self.write_digest(notice.clone()).await;
+            return Ok((self.write_digest(notice.clone()).await?, 1));
         }
 
         let mut writers = JoinSet::new();
@@ -120,24 +134,18 @@ impl Courier {
             let courier = self.clone();
             writers.spawn(async move { (position, (notice.clone(), courier.write_text(notice).await)) });
         }
-        let mut written: Vec<_> = BTreeMap::from_iter(writers.join_all().await).into_values().collect();
-
-        let node = &self.settings().node;
-        let message = match written.len() {
-            1 => written.pop().map(|(notice, text)| notice.with_final_text(node.as_str(), text)),
-            _ => Notice::joined(node.as_str(), &written),
-        };
-        Ok(message.ok_or("there is nothing to send")?)
+        let written: Vec<_> = BTreeMap::from_iter(writers.join_all().await).into_values().collect();
+        Ok(Notice::joined(&self.settings().node, &written).ok_or("there is nothing to send")?)
     }
 
     /// Collects the daily digest, and shortens it to what the notice's destination accepts.
     async fn write_digest(&self, notice: Notice) -> Result<Notice, DeliveryError> {
-        let settings = self.settings();
+        let settings = self.settings().whole.clone().map_err(|fault| fault.to_string())?;
         let Notice { destination, started_ms, .. } = notice;
         let write = async move || {
             DailyDigest::collect(&settings, started_ms, SOURCE_LIMIT)
                 .await
-                .render(|text| send::digest_fits(destination, text))
+                .render(|text| send::fits_whole(destination, text))
         };
         let text = self.read_apart(ATTEMPT_LIMIT, write).await.ok_or("the digest was not written in time")?;
         Ok(Notice { text, ..notice })
@@ -145,7 +153,8 @@ impl Courier {
 
     async fn write_text(&self, notice: Notice) -> PageText {
         if let Some(ended_ms) = notice.ended_ms {
-            return page::resolved_text(&notice, ended_ms, page::removal_reason(&notice, &self.settings()));
+            let removal = self.settings().whole.as_ref().ok().and_then(|whole| page::removal_reason(&notice, whole));
+            return page::resolved_text(&notice, ended_ms, removal);
         }
         if notice.is_bare_update() {
             return page::headline(&notice).as_str().into();
@@ -166,7 +175,9 @@ impl Courier {
         let queued = page::queued_text(&notice);
         let subject = notice.topic.subject.clone();
         let settings = self.settings();
-        let complete = async move || page::complete_page(&settings, &notice, SOURCE_LIMIT).await;
+        let complete = async move || {
+            page::complete_page(&settings.paths, settings.whole.as_deref().ok(), &notice, SOURCE_LIMIT).await
+        };
 
         let Some((text, quoted_line)) = self.read_apart(DETAILS_LIMIT, complete).await else { return queued };
         self.0.error_lines.send_modify(|lines| lines.extend(subject.zip(quoted_line)));
@@ -176,7 +187,7 @@ impl Courier {
     /// Reads the error lines of these subjects, so that the alerter notices a change of cause.
     pub(crate) async fn read_error_lines(self, subjects: Vec<(SubjectView, Option<u64>)>) {
         for (subject, since_ms) in subjects {
-            let settings = self.settings();
+            let Ok(settings) = self.settings().whole.clone() else { return };
             let name = subject.name.clone();
             let read = async move || error_watch::read_error_line(&settings, &subject, since_ms).await;
             let line = self.read_apart(DETAILS_LIMIT, read).await.flatten();

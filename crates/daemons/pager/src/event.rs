@@ -2,7 +2,7 @@
 
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::link::WardenMessage;
-use zeta_bft_paging::notice::{DeliveryError, Notice};
+use zeta_bft_paging::notice::{Attempt, Notice};
 use zeta_bft_paging::pager::Spool;
 use zeta_bft_paging::pager::heartbeat::HeartbeatOutcome;
 use zeta_bft_status::problems::Problem;
@@ -17,7 +17,7 @@ pub(crate) enum Event {
     },
     /// The saved spool, if it was read late.
     Loaded(Spool),
-    Attempted(Vec<Notice>, Result<(), DeliveryError>),
+    Attempted(Vec<Notice>, Attempt),
     Heartbeat(HeartbeatOutcome),
     /// A test page reached this destination.
     Reachable(Destination),

@@ -7,15 +7,17 @@ use crate::{DISK_TIMEOUT, survey, test_page};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, AlerterMemory};
-use zeta_bft_config::Settings;
+use zeta_bft_causes::Cause;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_outages::ClockReading;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::link::{self, NodeSurvey, Order, OrderResult, PagerMessage, PagerReport, WardenMessage};
+use zeta_bft_paging::notice::Attempt;
 use zeta_bft_paging::pager::heartbeat::{self, HeartbeatSchedule};
 use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool, ack};
 use zeta_bft_paging::settings::PageRoutes;
@@ -28,7 +30,7 @@ const ERROR_READ_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The event loop's ends of the channels to the other tasks.
 pub(crate) struct Links {
-    pub(crate) settings: watch::Sender<Arc<Settings>>,
+    pub(crate) settings: watch::Sender<Arc<PagerSettings>>,
     pub(crate) courier: Courier,
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) to_warden: mpsc::UnboundedSender<PagerMessage>,
@@ -73,6 +75,7 @@ pub(crate) async fn run(links: Links, mut spool: oneshot::Receiver<Spool>, mut e
     }
 
     loop {
+        pager.queue_owed_pages();
         pager.start_deliveries();
         pager.save();
         let wait = pager.next_wakeup().saturating_since(clock::now());
@@ -106,7 +109,7 @@ impl EventLoop {
         }
     }
 
-    fn settings(&self) -> Arc<Settings> {
+    fn settings(&self) -> Arc<PagerSettings> {
         Arc::clone(&self.links.settings.borrow())
     }
 
@@ -144,11 +147,10 @@ impl EventLoop {
                 self.is_spool_loaded = true;
                 self.restore(spool);
             }
-            Event::Attempted(notices, result) => {
-                for notice in &notices {
-                    self.queue.record_attempt(clock::now(), clock::unix_ms(), notice, result.clone());
-                }
-                if result.is_err() {
+            Event::Attempted(notices, attempt) => {
+                let has_failed = attempt.result.is_err();
+                self.queue.record_attempt(clock::now(), &notices, attempt);
+                if has_failed {
                     let _ = self.reload_settings().await;
                 }
             }
@@ -170,7 +172,6 @@ impl EventLoop {
         let memory = spool.memory_to_resume();
         spool.restore(clock::now(), &mut self.sent, &mut self.queue);
         self.restart_alerter(memory);
-        self.queue.retain_destinations(&self.routes.all);
     }
 
     fn take_over(&mut self, text: &str) {
@@ -187,7 +188,7 @@ impl EventLoop {
     }
 
     async fn on_survey(&mut self, mut survey: Box<NodeSurvey>) {
-        survey.overview.problems.extend(self.warden_problem.clone());
+        self.add_own_problems(&mut survey.overview.problems);
         for (topic, diagnosis) in &survey.diagnoses {
             self.sent.set_diagnosis(topic, diagnosis.as_deref());
         }
@@ -202,7 +203,7 @@ impl EventLoop {
         self.report();
     }
 
-    /// Without surveys, only the warden's own problem can page. All other alerts stay as they are.
+    /// Without surveys, only the pager's own problems can page. All other alerts stay as they are.
     async fn on_warden_checked(&mut self, problem: Option<Problem>) {
         self.warden_problem = problem;
         if self.is_warden_heard() {
@@ -210,10 +211,20 @@ impl EventLoop {
         }
 
         let mut survey = NodeSurvey::default();
-        survey.overview.problems.extend(self.warden_problem.clone());
-        let listed = self.warden_problem.as_ref().and_then(Problem::to_listed_problem);
-        let notices = listed.map(|listed| self.alerter.step_alone(now(), listed)).unwrap_or_default();
+        self.add_own_problems(&mut survey.overview.problems);
+        let listed = survey.overview.problems.iter().filter_map(Problem::to_listed_problem);
+        let notices = listed.flat_map(|listed| self.alerter.step_alone(now(), listed)).collect();
         self.dispatch(notices, &survey).await;
+    }
+
+    /// Adds what the warden cannot list: that it is down, or that only the pager fails to load the configuration.
+    fn add_own_problems(&self, problems: &mut Vec<Problem>) {
+        if let Err(fault) = &self.settings().whole
+            && !problems.iter().any(|problem| problem.cause == Cause::Configuration)
+        {
+            problems.push(fault.to_problem());
+        }
+        problems.extend(self.warden_problem.clone());
     }
 
     /// Queues the alerter's notices, and the resends to Alertmanager that are due.
@@ -247,6 +258,16 @@ impl EventLoop {
             }
         }
         self.dispatcher(now).refresh_alertmanagers();
+    }
+
+    /// Brings the queue in line with the open pages and the destinations of this moment.
+    fn queue_owed_pages(&mut self) {
+        let addresses = self.links.courier.address_digests();
+        let mut dispatcher = self.dispatcher(now());
+        for (destination, digest) in addresses {
+            dispatcher.note_address(destination, digest);
+        }
+        dispatcher.queue_owed_pages();
     }
 
     fn dispatcher(&mut self, now: ClockReading) -> NoticeDispatcher<'_> {
@@ -286,23 +307,24 @@ impl EventLoop {
         });
     }
 
-    /// Reads the configuration again, and drops the notices for the destinations that are gone. After an error, the
-    /// last known settings stay.
+    /// Reads the configuration again. After an error, the last known settings stay.
     async fn reload_settings(&mut self) -> Result<(), &'static str> {
         self.reload_at = clock::now() + RELOAD_INTERVAL;
         let paths = self.settings().paths.clone();
-        let load = tokio::task::spawn_blocking(move || zeta_bft_config::load(&paths).ok());
+        let load = tokio::task::spawn_blocking(move || PagerSettings::load(&paths).ok());
         let Ok(Ok(loaded)) = tokio::time::timeout(DISK_TIMEOUT, load).await else {
             return Err("reading the configuration timed out; check the disk");
         };
+        // Invalid files may be half written, so their `[page]` does not replace that of valid ones.
+        let is_usable = |new: &PagerSettings| new.whole.is_ok() || self.settings().whole.is_err();
         // Do not report the parser's error: it could quote a line with a secret URL.
-        let settings = loaded.ok_or("the pager cannot load the configuration; run `zeta-bft check-config`")?;
+        let settings =
+            loaded.filter(is_usable).ok_or("the pager cannot load the configuration; run `zeta-bft check-config`")?;
 
         let earlier = std::mem::replace(&mut self.routes, settings.page.routes());
         if earlier.all != self.routes.all {
             self.links.courier.refresh_secrets();
         }
-        self.queue.retain_destinations(&self.routes.all);
         self.links.settings.send_replace(Arc::new(settings));
         Ok(())
     }
@@ -332,8 +354,8 @@ impl EventLoop {
 
     /// Whether every destination has failed to take a notice for so long that heartbeats must stop.
     fn are_pages_stuck(&self) -> bool {
-        let limit = heartbeat::STUCK_LIMIT.min(self.settings().policy.timing.page_interval);
-        self.queue.is_stuck(clock::unix_ms(), &self.routes.all, limit)
+        let limit = heartbeat::STUCK_LIMIT.min(self.settings().timing.page_interval);
+        self.queue.is_stuck(now(), &self.routes.all, limit)
     }
 
     fn start_deliveries(&mut self) {
@@ -351,8 +373,9 @@ impl EventLoop {
             let attempt = tokio::spawn(self.links.courier.clone().deliver(notices.clone()));
             let events = self.links.events.clone();
             tokio::spawn(async move {
-                let result = attempt.await.unwrap_or_else(|panic| Err(panic.to_string().into()));
-                events.send(Event::Attempted(notices, result)).is_ok()
+                let failed = |panic: JoinError| Attempt { named: notices.len(), result: Err(panic.to_string().into()) };
+                let attempt = attempt.await.unwrap_or_else(failed);
+                events.send(Event::Attempted(notices, attempt)).is_ok()
             });
         }
     }

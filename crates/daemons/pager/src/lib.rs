@@ -7,6 +7,7 @@
 //! * [`delivery`] gathers a page's details and sends it, with the [`secrets`].
 //!
 //! The configuration is read again for each page and at least once a minute, so a change needs no restart.
+//! A pager that could load only `[page]` pages about the configuration, and sends no digest.
 
 mod connection;
 mod delivery;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use zeta_bft_config::Settings;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_paging::digest::DigestSchedule;
 use zeta_bft_paging::pager::spool;
 
@@ -31,7 +32,7 @@ use zeta_bft_paging::pager::spool;
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the pager. On `shutdown`, it waits briefly until the open alerts and undelivered notices are saved.
-pub async fn run(settings: Settings, shutdown: impl Future<Output = ()>) {
+pub async fn run(settings: PagerSettings, shutdown: impl Future<Output = ()>) {
     let paths = settings.paths.clone();
     let settings = watch::Sender::new(Arc::new(settings));
     let courier = Courier::new(settings.subscribe());
@@ -57,11 +58,13 @@ pub async fn run(settings: Settings, shutdown: impl Future<Output = ()>) {
 }
 
 /// Sends the daily digest when it is due. It has a task of its own, so that no page waits for it.
-async fn send_digests(settings: watch::Receiver<Arc<Settings>>, courier: Courier) {
+async fn send_digests(settings: watch::Receiver<Arc<PagerSettings>>, courier: Courier) {
     let mut schedule = DigestSchedule::load(&settings.borrow().paths);
     loop {
         let current = Arc::clone(&settings.borrow());
-        schedule.send_due(&current.page, |notice| courier.clone().deliver(vec![notice])).await;
-        tokio::time::sleep(Duration::from_secs(60).min(current.policy.timing.page_interval)).await;
+        if current.whole.is_ok() {
+            schedule.send_due(&current.page, |notice| courier.clone().deliver_one(notice)).await;
+        }
+        tokio::time::sleep(Duration::from_secs(60).min(current.timing.page_interval)).await;
     }
 }

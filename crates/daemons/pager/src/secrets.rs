@@ -31,6 +31,10 @@ impl SecretStore {
     /// The secrets, read again if they are older than `max_age`. It waits for that for at most `patience`.
     pub(crate) async fn fresh(self: &Arc<Self>, max_age: Duration, patience: Duration) -> Arc<Secrets> {
         let _ = tokio::time::timeout(patience, tokio::spawn(Arc::clone(self).refresh(max_age))).await;
+        self.last_known()
+    }
+
+    pub(crate) fn last_known(&self) -> Arc<Secrets> {
         Arc::clone(&self.known.borrow())
     }
 

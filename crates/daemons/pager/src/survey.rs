@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::{AlerterSettings, ErrorDigest, NodeFacts};
 use zeta_bft_causes::Cause;
-use zeta_bft_config::Settings;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_host::paths::ServiceManager;
@@ -16,20 +16,22 @@ use zeta_bft_status::site::is_declared_stopped;
 /// How long systemd may need to start all units on a slow machine.
 const BOOT_TIME: Duration = Duration::from_secs(120);
 
-pub(crate) fn alerter_settings(settings: &Settings) -> AlerterSettings {
+pub(crate) fn alerter_settings(settings: &PagerSettings) -> AlerterSettings {
+    let boot_time = match ServiceManager::for_paths(&settings.paths) {
+        ServiceManager::Systemd => BOOT_TIME,
+        ServiceManager::Up => Duration::ZERO,
+    };
+    let basics = AlerterSettings { timing: settings.timing, boot_time, ..AlerterSettings::default() };
+    let Ok(settings) = &settings.whole else { return basics };
+
     let preventive = settings.runbooks.iter().map(|settings| &settings.runbook).filter(|runbook| runbook.preventive);
     let manual =
         preventive.filter(|runbook| runbook.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
-
     AlerterSettings {
-        timing: settings.policy.timing,
         has_fixed_repeats: settings.has_fixed_repeats,
-        boot_time: match ServiceManager::for_paths(&settings.paths) {
-            ServiceManager::Systemd => BOOT_TIME,
-            ServiceManager::Up => Duration::ZERO,
-        },
         fleet_wait: settings.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
         may_need_approval: manual.map(|runbook| runbook.subject.to_string()).collect(),
+        ..basics
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) async fn send(
     courier.await_present_secrets().await;
     let (heartbeats, pages): (Vec<_>, Vec<_>) =
         notices.into_iter().partition(|notice| notice.destination == Destination::Heartbeat);
-    let start = |notice: Notice| (notice.destination, tokio::spawn(courier.clone().deliver(vec![notice])));
+    let start = |notice: Notice| (notice.destination, tokio::spawn(courier.clone().deliver_one(notice)));
     let mut attempts: Vec<_> = pages.into_iter().map(start).collect();
 
     // Only a heartbeat waits for the warden's next survey.

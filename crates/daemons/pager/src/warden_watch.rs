@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_causes::{Cause, DEFAULT_CALM, ERROR_WAIT};
-use zeta_bft_config::Settings;
+use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
@@ -38,14 +38,14 @@ enum Trouble {
 
 /// Checks the warden at intervals, and reports each result.
 pub(crate) async fn run(
-    settings: watch::Receiver<Arc<Settings>>,
+    settings: watch::Receiver<Arc<PagerSettings>>,
     contact: watch::Receiver<Contact>,
     events: mpsc::UnboundedSender<Event>,
 ) {
     let mut down_since = None;
     loop {
         let settings = Arc::clone(&settings.borrow());
-        let page_interval = settings.policy.timing.page_interval;
+        let page_interval = settings.timing.page_interval;
         let grace = GRACE.min(page_interval / 2).max(DEFAULT_CALM);
         tokio::time::sleep(grace / 6).await;
 
@@ -95,15 +95,15 @@ fn lasting_trouble(
 
 /// The problem to page about, with the subjects that it leaves unguarded. It quotes the error with which the warden
 /// exited, or else the service manager's account.
-fn describe(settings: &Settings, trouble: Trouble) -> Problem {
-    let subjects =
-        settings.policy.subjects.iter().filter(|(_, subject)| !matches!(subject.kind, SubjectKind::Agent(_)));
+fn describe(settings: &PagerSettings, trouble: Trouble) -> Problem {
+    let subjects = settings.whole.iter().flat_map(|whole| &whole.policy.subjects);
+    let subjects = subjects.filter(|(_, subject)| !matches!(subject.kind, SubjectKind::Agent(_)));
     let mut names: Vec<_> = subjects.map(|(name, _)| name.to_string()).collect();
     if names.len() > MAX_NAMES {
         let others = names.split_off(MAX_NAMES);
         names.push(format!("and {} more", others.len()));
     }
-    let names = names.join(", ");
+    let names = if names.is_empty() { "this node".to_owned() } else { names.join(", ") };
 
     let Trouble::Down(how) = trouble else {
         let text = "the warden and the pager run different versions, so no fault is paged";

@@ -114,6 +114,6 @@ fn collect_problems(
     let executor = executor::executor_problem(node, is_executor_failing);
 
     let extension_problems: Vec<_> = settings.file_readers.problems.iter().flat_map(|source| source(node)).collect();
-    let surveyed = survey(node, &extension_problems);
+    let surveyed = survey(node);
     extension_problems.into_iter().chain(executor).chain(surveyed).chain(lost_journal).collect()
 }

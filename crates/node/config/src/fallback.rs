@@ -20,12 +20,14 @@ use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use zeta_bft_causes::Cause;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager, has_config_fallback, last_valid_config_path};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::platform::current_platform;
 use zeta_bft_settings::toml_source::SourceFile;
+use zeta_bft_status::problems::{AWAITS_APPLY, Problem, Severity};
 
 const SETTLE_TIME: std::time::Duration = std::time::Duration::from_millis(200);
 const VERSION: u32 = 1;
@@ -82,6 +84,13 @@ pub struct ConfigFault {
 }
 
 impl ConfigFault {
+    pub fn to_problem(&self) -> Problem {
+        let severity = if self.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
+        let problem = Problem::new(Cause::Configuration, severity, self.to_string(), self.next_step());
+        let awaits_apply = matches!(self.reason, InvalidConfigReason::RosterMismatch { .. });
+        Problem { key: awaits_apply.then(|| AWAITS_APPLY.to_owned()), ..problem }
+    }
+
     /// Tells the operator how to correct the files.
     pub fn next_step(&self) -> String {
         match &self.reason {
@@ -106,7 +115,7 @@ impl fmt::Display for ConfigFault {
             SubstituteConfig::None if matches!(self.reason, InvalidConfigReason::RosterMismatch { .. }) => {
                 "there is no valid copy, so agents cannot start and repairs stop"
             }
-            SubstituteConfig::None => "there is no valid copy, so daemons cannot restart and pages may fail",
+            SubstituteConfig::None => "there is no valid copy, so the warden and the agents cannot restart",
         };
         write!(f, "{}; {consequence}", self.reason)
     }

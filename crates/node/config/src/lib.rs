@@ -28,6 +28,7 @@ pub mod loaded;
 pub mod months;
 pub mod node_watch;
 mod old_version;
+pub mod pager;
 pub mod ports;
 pub mod probe;
 pub mod problems;

@@ -1,18 +1,16 @@
 //! The sources of the warden's problem list that need the configuration, k3s or the guard posts.
 
-use crate::fallback::{self, InvalidConfigReason, SubstituteConfig};
+use crate::fallback;
 use crate::program::ProgramBuild;
 use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
-use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::config_watch::ConfigStamp;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::collector::report::CollectedFile;
-use zeta_bft_status::problems::AWAITS_APPLY;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, collectors};
+use zeta_bft_status::problems::{Problem, SurveyedNode, collectors};
 
 const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
@@ -79,10 +77,5 @@ fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
 /// Returns why the configuration files are invalid, or `None` if they are valid. Files that equal the last valid copy
 /// are not validated again.
 pub fn invalid_config_problem(paths: &Paths) -> Option<Problem> {
-    let fault = fallback::find_fault(paths)?;
-    let severity = if fault.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
-    let problem = Problem::new(Cause::Configuration, severity, fault.to_string(), fault.next_step());
-    let awaits_apply = matches!(fault.reason, InvalidConfigReason::RosterMismatch { .. });
-    let key = awaits_apply.then(|| AWAITS_APPLY.to_owned());
-    Some(Problem { key, ..problem })
+    Some(fallback::find_fault(paths)?.to_problem())
 }

@@ -105,12 +105,17 @@ fn ended_headline(notice: &Notice, ended_ms: u64) -> String {
 }
 
 /// Builds the whole page for `notice`, with its details. Each source of details gets `limit` to answer. Also returns the
-/// digest of the error line that the page quotes.
-pub async fn complete_page(settings: &Settings, notice: &Notice, limit: Duration) -> (PageText, Option<ErrorDigest>) {
+/// digest of the error line that the page quotes. `settings` are missing while the configuration does not load.
+pub async fn complete_page(
+    paths: &Paths,
+    settings: Option<&Settings>,
+    notice: &Notice,
+    limit: Duration,
+) -> (PageText, Option<ErrorDigest>) {
     match notice.over_ms {
-        Some(over_ms) => (page_for_ended_fault(settings, notice, over_ms, limit).await, None),
+        Some(over_ms) => (page_for_ended_fault(paths, settings, notice, over_ms, limit).await, None),
         None if notice.topic.cause == Cause::Test => (queued_text(notice), None),
-        None => page_for_open_fault(settings, notice, limit).await,
+        None => page_for_open_fault(paths, settings, notice, limit).await,
     }
 }
 
@@ -132,7 +137,13 @@ fn notice_span(notice: &Notice) -> OutageSpan {
 }
 
 /// The page about a fault that ended while the page was waiting.
-async fn page_for_ended_fault(settings: &Settings, notice: &Notice, over_ms: u64, limit: Duration) -> PageText {
+async fn page_for_ended_fault(
+    paths: &Paths,
+    settings: Option<&Settings>,
+    notice: &Notice,
+    over_ms: u64,
+    limit: Duration,
+) -> PageText {
     let start_ms = notice_span(notice).start_ms();
     let mut fields = vec![
         PageField::start_time(
@@ -146,15 +157,15 @@ async fn page_for_ended_fault(settings: &Settings, notice: &Notice, over_ms: u64
         && let Some(name) = notice.topic.subject.clone()
     {
         let subject = SubjectView { name, ..SubjectView::default() };
-        let local_setup = LocalSetup::read(&settings.paths, Some(&settings.policy));
-        let receipts = sources::fetch_receipts(&settings.paths, &subject, limit).await;
+        let local_setup = LocalSetup::read(paths, settings.map(|settings| &*settings.policy));
+        let receipts = sources::fetch_receipts(paths, &subject, limit).await;
         let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &local_setup));
         fields.extend(tried.map(|tried| PageField::new(LineLabel::Tried.as_str(), tried)));
     }
 
     fields.push(PageField::new(LineLabel::Action.as_str(), Attention::NotNeeded.text()));
 
-    let prefix = match removal_reason(notice, settings) {
+    let prefix = match settings.and_then(|settings| removal_reason(notice, settings)) {
         Some(removal) => format!("{removal}. Was:"),
         None => "ended before this page was delivered:".to_owned(),
     };
@@ -164,8 +175,12 @@ async fn page_for_ended_fault(settings: &Settings, notice: &Notice, over_ms: u64
 
 /// The page about a fault that still lasts: the queued text, completed with the subject's report, quotes from logs, a
 /// runbook hint and related problems.
-async fn page_for_open_fault(settings: &Settings, notice: &Notice, limit: Duration) -> (PageText, Option<ErrorDigest>) {
-    let paths = &settings.paths;
+async fn page_for_open_fault(
+    paths: &Paths,
+    settings: Option<&Settings>,
+    notice: &Notice,
+    limit: Duration,
+) -> (PageText, Option<ErrorDigest>) {
     let queued = queued_text(notice);
     let cause = notice.topic.cause;
     let (overview, report) = await_finding(paths, notice, cause, limit).await;
@@ -174,7 +189,7 @@ async fn page_for_open_fault(settings: &Settings, notice: &Notice, limit: Durati
         None => queued,
     };
 
-    let quotes_logs = settings.pods.values().any(|pods| pods.quotes_logs);
+    let quotes_logs = settings.is_some_and(|settings| settings.pods.values().any(|pods| pods.quotes_logs));
     if cause == Cause::Workload
         && quotes_logs
         && let Some(key) = notice.topic.reason.as_deref()
@@ -183,11 +198,13 @@ async fn page_for_open_fault(settings: &Settings, notice: &Notice, limit: Durati
         text.fields = [workload_log_fields(paths, key).await, text.fields].concat();
     }
 
-    if cause == Cause::CrashesOften {
+    if cause == Cause::CrashesOften
+        && let Some(settings) = settings
+    {
         text.fields.splice(..0, last_crash_fields(settings, &overview, notice, limit).await.unwrap_or_default());
     }
 
-    let hint = related::runbook_hint(Some(settings), &overview, notice, report.as_ref());
+    let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| PageField::new(PageField::RUNBOOK, hint)));
     text.fields.extend(related::problem_fields(&overview, &notice.topic, &text.headline));
     (text, report.and_then(|report| report.error_digest))

@@ -49,6 +49,13 @@ impl<F: DeserializeOwned> MergedTable<F> {
     }
 }
 
+/// Collects files that are parsed already, in merge order.
+impl<F> FromIterator<(SourceFile, F)> for MergedTable<F> {
+    fn from_iter<I: IntoIterator<Item = (SourceFile, F)>>(files: I) -> Self {
+        Self { files: files.into_iter().map(|(source, table)| (Arc::new(source), Some(table))).collect() }
+    }
+}
+
 impl<F> MergedTable<F> {
     /// The files that have this table, each with its table, in merge order.
     fn present_tables(&self) -> impl DoubleEndedIterator<Item = (&Arc<SourceFile>, &F)> {

@@ -10,7 +10,7 @@ use zeta_bft_alerter::{self as alerter, DuePage};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_outages::ClockReading;
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::notice::Notice;
+use zeta_bft_paging::notice::{Attempt, Notice};
 use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool};
 use zeta_bft_paging::send::{self, PageOrigin};
 use zeta_bft_paging::settings::PageRoutes;
@@ -95,20 +95,17 @@ impl Phones {
             }
         }
         dispatch.refresh_alertmanagers();
+        dispatch.queue_owed_pages();
 
         // Of the attempts that run at once, the last may arrive first.
-        let attempts: Vec<_> = std::iter::from_fn(|| self.queue.take_due(now.boot)).flatten().collect();
-        for notice in attempts.iter().rev() {
-            let is_up = self.down_until.get(&notice.destination).is_none_or(|until| self.second >= *until);
+        let messages: Vec<_> = std::iter::from_fn(|| self.queue.take_due(now.boot)).collect();
+        for notices in messages.iter().rev() {
+            let is_up = self.down_until.get(&notices[0].destination).is_none_or(|until| self.second >= *until);
             if is_up {
-                self.receive(notice);
+                notices.iter().for_each(|notice| self.receive(notice));
             }
-            self.queue.record_attempt(
-                now.boot,
-                now.unix_ms,
-                notice,
-                if is_up { Ok(()) } else { Err("HTTP 503".into()) },
-            );
+            let result = if is_up { Ok(()) } else { Err("HTTP 503".into()) };
+            self.queue.record_attempt(now.boot, notices, Attempt { named: notices.len(), result });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Notice, NoticeKind, short_name};
 use crate::destination::Destination;
+use crate::send::fits_whole;
 use zeta_bft_status::page_text::{JoinedPage, PageField, PageLayout, PageText};
 
 impl Notice {
@@ -26,17 +27,24 @@ impl Notice {
         self.is_update && !self.destination.tracks_alerts()
     }
 
-    /// One message for all the notices of a storm, each with its text. It is critical if any of them is.
-    pub fn joined(node: &str, all: &[(Self, PageText)]) -> Option<Self> {
-        let (first, _) = all.first()?;
+    /// One message for as many of `all` as its destination takes, from the first on, and their number. It is critical
+    /// if any of them is.
+    pub fn joined(node: &str, all: &[(Self, PageText)]) -> Option<(Self, usize)> {
+        let (first, first_text) = all.first()?;
         let start = first.headline_prefix(node);
         let pages: Vec<_> = all
             .iter()
             .map(|(notice, text)| JoinedPage { name: short_name(&notice.topic), cause: notice.topic.cause, text })
             .collect();
 
-        let text = first.layout(&start).storm_lines(&pages, first.kind() == NoticeKind::Resolved).join("\n");
-        Some(Self { text, is_warning: all.iter().all(|(notice, _)| notice.is_warning), ..first.clone() })
+        let is_resolved = first.kind() == NoticeKind::Resolved;
+        let fits = |text: &str| fits_whole(first.destination, text);
+        let Some((text, named)) = first.layout(&start).storm_text(&pages, is_resolved, fits) else {
+            return Some((first.clone().with_final_text(node, first_text.clone()), 1));
+        };
+
+        let is_warning = all[..named].iter().all(|(notice, _)| notice.is_warning);
+        Some((Self { text, is_warning, ..first.clone() }, named))
     }
 
     fn headline_prefix(&self, node: &str) -> String {

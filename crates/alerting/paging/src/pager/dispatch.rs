@@ -4,6 +4,9 @@
 //! Alertmanager and PagerDuty get one for each alert that they were sent. If another page about the subject stays open,
 //! a notice for people names it under `Still open`. The reminder of an [acknowledged](super::ack) page goes only to
 //! Alertmanager and PagerDuty.
+//!
+//! Each configured destination is owed each open page. One that is new, or has a new address, gets those that are not
+//! acknowledged, and each of the others when its acknowledgement ends.
 
 use super::queue::DeliveryQueue;
 use super::sent::SentAlerts;
@@ -52,8 +55,9 @@ impl NoticeDispatcher<'_> {
         let unchanged_page = self.sent.find_open(&page.topic).filter(may_keep_ack);
         let ack = unchanged_page.and_then(|open| open.active_ack(now_ms)).cloned();
         let reminders = repeated_page.map(|open| open.reminders.unwrap_or(0).saturating_add(ack.is_none().into()));
-        let should_receive = |to: &Destination| ack.is_none() || to.has_own_ack();
-        let destinations: Vec<_> = self.routes.all.iter().copied().filter(should_receive).collect();
+        let destinations = audience(self.routes, ack.is_some());
+        let mut queued_for = unchanged_page.and_then(|open| open.queued_for.clone()).unwrap_or_default();
+        queued_for.extend(&destinations);
 
         if ack.is_none()
             && let Some(subject) = page.topic.outage_subject()
@@ -64,7 +68,8 @@ impl NoticeDispatcher<'_> {
         }
 
         let new = PageMessage::new(page.topic.clone(), text.shortened(), now_ms);
-        let new = PageMessage { is_warning, replaced, reminders, ack, raised_ms: Some(now_ms), ..new };
+        let queued_for = Some(queued_for);
+        let new = PageMessage { is_warning, replaced, reminders, ack, queued_for, raised_ms: Some(now_ms), ..new };
         let mut message = self.sent.record_page(self.now.boot, new);
         if page.trigger != PageTrigger::Repeat {
             // The diagnosis predates the news in this page.
@@ -72,6 +77,35 @@ impl NoticeDispatcher<'_> {
         }
         message.is_reminder = is_reminder;
         self.enqueue(&message, &destinations);
+    }
+
+    /// Queues each open page for the destinations that are owed it, and drops the notices for those that are gone.
+    pub fn queue_owed_pages(&mut self) {
+        let configured = &self.routes.all;
+        self.queue.retain_destinations(configured);
+
+        for page in self.sent.open_pages_mut() {
+            let mut owed = audience(self.routes, page.active_ack(self.now.unix_ms).is_some());
+            let queued_for = page.queued_for.get_or_insert_with(|| configured.iter().copied().collect());
+            queued_for.retain(|to| configured.contains(to));
+            owed.retain(|to| queued_for.insert(*to));
+
+            if !owed.is_empty() {
+                self.queue.push(self.now.unix_ms, page, &receivers(page, &owed));
+            }
+        }
+    }
+
+    /// Notes the digest of a destination's URL. With another URL than before, it counts as a new destination.
+    pub fn note_address(&mut self, destination: Destination, digest: u64) {
+        if self.sent.addresses.insert(destination, digest).is_none_or(|earlier| earlier == digest) {
+            return;
+        }
+
+        self.queue.resume_destination(destination);
+        for queued_for in self.sent.open_pages_mut().filter_map(|page| page.queued_for.as_mut()) {
+            queued_for.remove(&destination);
+        }
     }
 
     /// The severities of the earlier pages on this topic that have been replaced, oldest first. The open page is added
@@ -140,6 +174,11 @@ impl NoticeDispatcher<'_> {
     fn alertmanagers(&self) -> Vec<Destination> {
         self.routes.all.iter().copied().filter(|to| matches!(to, Destination::Alertmanager(_))).collect()
     }
+}
+
+/// The destinations for a page. An acknowledgement does not affect those that have their own.
+fn audience(routes: &PageRoutes, is_acknowledged: bool) -> Vec<Destination> {
+    routes.all.iter().copied().filter(|to| !is_acknowledged || to.has_own_ack()).collect()
 }
 
 /// What is true now of an open page. `None` if its problem has left the list, and the page only waits to be resolved.

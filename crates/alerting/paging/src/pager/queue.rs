@@ -1,33 +1,32 @@
-//! The queue of undelivered pages and other notices, with their retry times.
+//! The queue of undelivered pages and other notices.
 //!
-//! Destinations do not affect each other. Notices about one subject, or one problem of the node, go out in order, so
-//! that the last to arrive is the current one. Only a notice that its destination rejects is overtaken, because it may
-//! never be accepted.
+//! * **An open page stays queued until its destination has accepted a message that names it,** or is no longer
+//!   configured. Failures only [slow the retries](backoff).
+//! * Any other notice is dropped once it has failed for [`ENDED_LIFE`], or if more than [`MAX_ENDED`] wait.
+//! * Destinations do not affect each other.
+//! * Notices about one subject, or one problem of the node, go out in order, so that the last to arrive is the current
+//!   one. Only a notice that its destination rejects is overtaken, because it may never be accepted.
+//!
+//! Every wait is measured on the boot clock, so a step of the wall clock changes nothing.
 
+mod backlog;
+mod backoff;
 mod storms;
 
 use crate::destination::Destination;
-use crate::notice::{DeliveryError, Notice, PageMessage, RetryAdvice, Topic, format_rfc3339};
+use crate::notice::{Attempt, DeliveryError, Notice, PageMessage, Topic};
+use backoff::{LastAttempt, RetryWaits};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tracing::{error, info, warn};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
 
-/// Seconds before each retry. The last value is used for all later retries.
-const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
-/// The waits between retries of the page command, in seconds. A failed command may still have delivered the page, so it
-/// is retried less often than an HTTP destination.
-const COMMAND_WAITS: &[u64] = &[1, 10, 60, 300, 1800];
-/// Seconds before each retry of a page that the destination rejected with a 4xx status. Such errors are usually
-/// permanent, but a proxy can answer 404 while its backend restarts. The long last wait keeps the page visible in
-/// `zeta-bft status` for a day.
-const REJECTED_WAITS: &[u64] = &[10, 60, 600, 3600, 23 * 3600];
-const GIVE_UP_MS: u64 = 7 * 24 * 3600 * 1000;
-/// Maximum queued notices per destination.
-pub(super) const MAX_WAITING: usize = 128;
-/// Maximum concurrent attempts per destination.
+/// How long a notice that is not an open page is retried. A restart of the pager starts that time again.
+const ENDED_LIFE: Duration = Duration::from_hours(7 * 24);
+/// The most notices per destination that are not open pages.
+pub(super) const MAX_ENDED: usize = 128;
+/// Maximum concurrent attempts per destination, and so the most that a failing one gets after each wait.
 const MAX_SENDING: usize = 4;
 
 /// A queued notice, and the state of its attempts.
@@ -38,12 +37,11 @@ pub(crate) struct Delivery {
     /// Why the last attempt failed.
     error: Option<String>,
     #[serde(skip)]
-    failures: usize,
-    /// The number of consecutive attempts that have failed with [`RetryAdvice::Rejected`].
+    last_attempt: LastAttempt,
     #[serde(skip)]
-    rejections: usize,
+    tried_at: Option<Timestamp>,
     #[serde(skip)]
-    due: Timestamp,
+    failing_since: Option<Timestamp>,
     #[serde(skip)]
     sending: bool,
     /// Whether this is a periodic resend to Alertmanager, which is tried once and not saved.
@@ -52,16 +50,19 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// How long to wait after the attempt that has just failed. `rejections` must already count it, and `failures` not.
-    fn retry_wait_seconds(&self, destination: Destination) -> u64 {
-        let (waits, earlier_retries) = if self.rejections > 0 {
-            (REJECTED_WAITS, self.rejections - 1)
-        } else if destination == Destination::Program {
-            (COMMAND_WAITS, self.failures)
-        } else {
-            (HTTP_WAITS, self.failures)
-        };
-        waits[earlier_retries.min(waits.len() - 1)]
+    fn is_open_page(&self) -> bool {
+        !self.is_refresh && !self.notice.is_update && self.notice.ended_ms.or(self.notice.over_ms).is_none()
+    }
+
+    fn has_failed_for(&self, now: Timestamp, limit: Duration) -> bool {
+        self.failing_since.is_some_and(|since| now.saturating_since(since) >= limit)
+    }
+
+    /// Whether `later` says all that the destination must still know of this notice. PagerDuty gets a resolved notice
+    /// for each alert of a topic, so one does not replace another.
+    fn is_replaced_by(&self, later: &Self) -> bool {
+        let are_both_resolved = self.notice.ended_ms.is_some() && later.notice.ended_ms.is_some();
+        self.is_same_alert(&later.notice) && !later.notice.is_update && !are_both_resolved
     }
 
     fn is_same_alert(&self, other: &Notice) -> bool {
@@ -75,7 +76,7 @@ impl Delivery {
     /// Whether `later` must wait until this delivery is done. Notices about one alert always keep their order, and so
     /// do those about one subject unless this one was rejected.
     fn must_precede(&self, later: &Notice) -> bool {
-        self.is_same_alert(later) || (self.is_same_subject(later) && self.rejections == 0)
+        self.is_same_alert(later) || (self.is_same_subject(later) && !self.last_attempt.is_rejection())
     }
 }
 
@@ -85,8 +86,7 @@ pub struct DeliveryQueue {
     /// All queued deliveries, oldest first.
     deliveries: Vec<Delivery>,
     last_id: u64,
-    /// The end of each destination's `Retry-After` pause.
-    paused_until: BTreeMap<Destination, Timestamp>,
+    waits: BTreeMap<Destination, RetryWaits>,
     recent: storms::RecentMessages,
 }
 
@@ -98,11 +98,11 @@ impl DeliveryQueue {
             let new = self.new_delivery(wall_ms, message, *destination);
             // An update must not hold up a later notice. A repeated page has the diagnosis too.
             self.drop_waiting_update(&new.notice);
-            // An earlier notice may wait hours for its retry. Retry it now, so that it does not hold up the new one.
+            // An earlier notice may wait an hour for its retry. Retry it now, so that it does not hold up the new one.
             self.deliveries
                 .iter_mut()
                 .filter(|old| old.must_precede(&new.notice))
-                .for_each(|old| old.due = Timestamp::ZERO);
+                .for_each(|old| old.last_attempt = LastAttempt::None);
 
             let is_waiting_page = |delivery: &Delivery| !delivery.sending && delivery.notice.ended_ms.is_none();
             let last = self.deliveries.iter().rposition(|old| old.is_same_alert(&new.notice));
@@ -110,13 +110,10 @@ impl DeliveryQueue {
             match queued_copy {
                 Some(index) => {
                     let old = self.deliveries.remove(index);
-                    // The same page was raised again, so the problem persists. The queue drops a page that its
-                    // destination has rejected too often; cap the count to keep this one queued.
-                    let rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
                     let is_reminder = old.notice.is_reminder && new.notice.is_reminder;
                     let is_first_reminder = old.notice.is_first_reminder || new.notice.is_first_reminder;
                     let notice = Notice { id: old.notice.id, is_reminder, is_first_reminder, ..new.notice };
-                    self.deliveries.push(Delivery { notice, rejections, is_refresh: false, ..old });
+                    self.deliveries.push(Delivery { notice, is_refresh: false, ..old });
                 }
                 None => self.add(new),
             }
@@ -143,7 +140,7 @@ impl DeliveryQueue {
     pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &PageMessage, destination: Destination) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         let new = Delivery { is_refresh: true, ..self.new_delivery(wall_ms, message, destination) };
-        if self.deliveries_to(destination).count() < MAX_WAITING
+        if self.deliveries_to(destination).count() < MAX_ENDED
             && !self.deliveries.iter().any(|old| old.is_same_alert(&new.notice))
         {
             self.deliveries.push(new);
@@ -155,27 +152,31 @@ impl DeliveryQueue {
             notice: message.clone().into_notice(self.last_id, destination),
             queued_ms: wall_ms,
             error: None,
-            failures: 0,
-            rejections: 0,
-            due: Timestamp::ZERO,
+            last_attempt: LastAttempt::None,
+            tried_at: None,
+            failing_since: None,
             sending: false,
             is_refresh: false,
         }
     }
 
-    /// Adds a delivery. A full queue drops periodic resends first, then updates, then resolved notices, then pages.
     fn add(&mut self, new: Delivery) {
         let destination = new.notice.destination;
         self.deliveries.push(new);
-        if self.deliveries_to(destination).count() <= MAX_WAITING {
-            return;
-        }
+        self.drop_surplus(destination);
+    }
 
+    /// Drops what exceeds [`MAX_ENDED`]: periodic resends first, then updates, then resolved notices, then the pages
+    /// whose problem has ended.
+    fn drop_surplus(&mut self, destination: Destination) {
+        let is_ended = |old: &Delivery| old.notice.destination == destination && !old.is_open_page() && !old.sending;
         let importance = |old: &Delivery| (!old.is_refresh, !old.notice.is_update, old.notice.ended_ms.is_none());
-        let waiting =
-            self.deliveries.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
-        if let Some((index, _)) = waiting.min_by_key(|(_, old)| importance(old)) {
-            log_dropped(&self.deliveries.remove(index), "the queue is full");
+
+        for _ in MAX_ENDED..self.deliveries.iter().filter(|old| is_ended(old)).count() {
+            let ended = self.deliveries.iter().enumerate().filter(|(_, old)| is_ended(old));
+            if let Some((index, _)) = ended.min_by_key(|(_, old)| importance(old)) {
+                log_dropped(&self.deliveries.remove(index), "the queue is full");
+            }
         }
     }
 
@@ -194,12 +195,11 @@ impl DeliveryQueue {
         })
     }
 
-    /// When the delivery at `index` may be tried: at its retry time, unless its destination's pause or a storm holds it
-    /// for longer.
+    /// When the delivery at `index` may be tried: after its destination's wait, unless a storm holds it for longer.
     fn due_at(&self, index: usize) -> Timestamp {
-        let Delivery { notice, due, .. } = &self.deliveries[index];
-        let paused_until = self.paused_until.get(&notice.destination).copied();
-        paused_until.into_iter().chain(self.held_by_storm_until(notice)).fold(*due, Timestamp::max)
+        let Delivery { notice, last_attempt, .. } = &self.deliveries[index];
+        let wait_end = self.waits.get(&notice.destination).map(|waits| waits.due_at(*last_attempt));
+        wait_end.max(self.held_by_storm_until(notice)).unwrap_or_default()
     }
 
     pub fn next_attempt_time(&self) -> Option<Timestamp> {
@@ -207,11 +207,16 @@ impl DeliveryQueue {
     }
 
     /// Returns the notices of the next message that is due, and marks them as being sent. There are several only in a
-    /// [storm](storms). Updates come last, and first attempts before retries.
+    /// [storm](storms). Updates come last, first attempts come before retries, and retries take turns.
     pub fn take_due(&mut self, now: Timestamp) -> Option<Vec<Notice>> {
-        let rank = |index: &usize| (self.deliveries[*index].notice.is_update, self.deliveries[*index].failures);
-        let first = self.ready_indices().filter(|index| self.due_at(*index) <= now).min_by_key(rank)?;
-        Some(self.join_storm(now, first).into_iter().map(|index| self.start_attempt(index)).collect())
+        let mut due: Vec<_> = self.ready_indices().filter(|index| self.due_at(*index) <= now).collect();
+        due.sort_by_key(|index| {
+            let delivery = &self.deliveries[*index];
+            (delivery.notice.is_update, delivery.last_attempt.is_rejection(), delivery.tried_at)
+        });
+
+        let joined = self.join_storm(now, *due.first()?, &due);
+        Some(joined.into_iter().map(|index| self.start_attempt(index)).collect())
     }
 
     fn start_attempt(&mut self, index: usize) -> Notice {
@@ -234,64 +239,80 @@ impl DeliveryQueue {
         }
     }
 
-    /// Records the result of sending `notice`: removes its delivery, schedules a retry, or gives up.
-    pub fn record_attempt(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), DeliveryError>) {
-        let Some(index) = self.deliveries.iter().position(|old| old.sending && old.is_same_alert(notice)) else {
-            return;
-        };
-        let destination = notice.destination;
-        let cause = notice.topic.cause.as_str();
-        let subject = notice.topic.subject_or_node();
+    /// Records the result of a message from [`Self::take_due`]. The `notices` that it did not name stay as they were.
+    pub fn record_attempt(&mut self, now: Timestamp, notices: &[Notice], Attempt { named, result }: Attempt) {
+        let Some(destination) = notices.first().map(|notice| notice.destination) else { return };
+        let mut is_refresh = false;
+        let mut was_rejected_alone = false;
 
-        let retry = match &result {
-            Ok(()) => RetryAdvice::Soon,
-            Err(failure) => failure.retry,
-        };
-        let pause = if let RetryAdvice::After(pause) = retry { pause } else { Duration::ZERO };
-        if !pause.is_zero() {
-            let until = self.paused_until.entry(destination).or_default();
-            *until = (*until).max(now + pause);
+        for (position, notice) in notices.iter().enumerate() {
+            let Some(index) = self.deliveries.iter().position(|old| old.sending && old.is_same_alert(notice)) else {
+                continue;
+            };
+            self.deliveries[index].sending = false;
+            is_refresh = self.deliveries[index].is_refresh;
+            was_rejected_alone = self.deliveries[index].last_attempt == LastAttempt::Rejected;
+
+            match &result {
+                _ if position >= named => {}
+                Ok(()) => self.remove_delivered(index),
+                Err(failure) => self.record_failure(now, index, failure, named),
+            }
         }
 
-        let has_successor =
-            self.deliveries[index + 1..].iter().any(|later| later.is_same_alert(notice) && !later.notice.is_update);
-        let delivery = &mut self.deliveries[index];
-        delivery.rejections = if retry == RetryAdvice::Rejected { delivery.rejections + 1 } else { 0 };
-        match result.map_err(|failure| failure.reason) {
-            Ok(()) => {
-                let done = self.deliveries.remove(index);
-                self.drop_overtaken(index, notice);
-                if done.error.is_some() {
-                    info!(cause, subject, %destination, "page delivered after a retry");
-                }
-                if !done.is_refresh {
-                    self.retry_now(destination);
-                }
-            }
-            Err(error) if delivery.is_refresh => {
-                warn!(cause, subject, error, %destination, "cannot repeat an alert to Alertmanager");
-                self.deliveries.remove(index);
-            }
-            Err(_) if notice.is_update && has_successor => drop(self.deliveries.remove(index)),
-            Err(error) if wall_ms.saturating_sub(delivery.queued_ms) >= GIVE_UP_MS => {
-                log_dropped(&self.deliveries.remove(index), &format!("it has failed for 7 days: {error}"));
-            }
-            Err(error) if delivery.rejections > REJECTED_WAITS.len() || (delivery.rejections > 0 && has_successor) => {
-                log_dropped(&self.deliveries.remove(index), &format!("the destination rejects it: {error}"));
-            }
-            Err(error) => {
-                let wait = delivery.retry_wait_seconds(destination).max(pause.as_secs());
-                warn!(cause, subject, %destination, error, again_in_s = wait, "page delivery failed; will retry");
-                delivery.failures += 1;
-                delivery.due = now + Duration::from_secs(wait);
-                delivery.sending = false;
-                delivery.error = Some(error);
-            }
+        if result.is_ok() && !is_refresh {
+            self.waits.entry(destination).or_default().record_success();
+            self.forget_rejections(destination, was_rejected_alone);
         }
     }
 
-    /// Drops the older notices about the subject of `delivered` which say that a problem has ended, because a person
-    /// must not read them after a newer message. `index` is where `delivered` was in the queue.
+    fn remove_delivered(&mut self, index: usize) {
+        let Delivery { notice, error, .. } = self.deliveries.remove(index);
+        self.drop_overtaken(index, &notice);
+        if error.is_some() {
+            let Notice { topic, destination, .. } = &notice;
+            info!(cause = topic.cause.as_str(), subject = topic.subject_or_node(), %destination, "page delivered after a retry");
+        }
+    }
+
+    /// Keeps the delivery at `index` for a retry, or drops it. Its message had `size` notices.
+    fn record_failure(&mut self, now: Timestamp, index: usize, failure: &DeliveryError, size: usize) {
+        let is_replaced = self.deliveries[index + 1..].iter().any(|later| self.deliveries[index].is_replaced_by(later));
+        let delivery = &mut self.deliveries[index];
+        delivery.last_attempt = LastAttempt::from_failure(failure.retry, size);
+        delivery.tried_at = Some(now);
+        delivery.failing_since.get_or_insert(now);
+        delivery.error = Some(failure.reason.clone());
+
+        let error = &failure.reason;
+        let destination = delivery.notice.destination;
+        let cause = delivery.notice.topic.cause.as_str();
+        let subject = delivery.notice.topic.subject_or_node();
+        let waits = self.waits.entry(destination).or_default();
+        waits.honour_pause(now, failure.retry);
+        if delivery.is_refresh {
+            warn!(cause, subject, error, %destination, "cannot repeat an alert to Alertmanager");
+            self.deliveries.remove(index);
+            return;
+        }
+
+        waits.back_off(now, destination, failure.retry);
+        if is_replaced && (delivery.notice.is_update || delivery.last_attempt.is_rejection()) {
+            warn!(cause, subject, %destination, error, "page delivery failed; a newer notice takes its place");
+            self.deliveries.remove(index);
+        } else if !delivery.is_open_page() && delivery.has_failed_for(now, ENDED_LIFE) {
+            log_dropped(
+                &self.deliveries.remove(index),
+                &format!("it is no open page, and has failed for 7 days: {error}"),
+            );
+        } else {
+            let again_in_s = waits.due_at(delivery.last_attempt).saturating_since(now).as_secs();
+            warn!(cause, subject, %destination, error, again_in_s, "page delivery failed; will retry");
+        }
+    }
+
+    /// Drops the rejected notices before `index` that `delivered` has overtaken, if their problem is over. A person
+    /// would take them for the subject's latest state.
     fn drop_overtaken(&mut self, index: usize, delivered: &Notice) {
         let is_outdated = |old: &mut Delivery| {
             let is_over = old.notice.ended_ms.or(old.notice.over_ms).is_some();
@@ -302,57 +323,31 @@ impl DeliveryQueue {
         }
     }
 
-    /// Retries this destination's queued notices at once, because a test page has just reached it.
+    /// Retries this destination's queued notices at once, because a test page has reached it or its address is new.
     pub fn resume_destination(&mut self, destination: Destination) {
-        self.paused_until.remove(&destination);
-        self.retry_now(destination);
+        self.waits.remove(&destination);
+        self.forget_rejections(destination, true);
     }
 
-    /// Makes all deliveries to this destination due now.
-    fn retry_now(&mut self, destination: Destination) {
-        let waiting = self.deliveries.iter_mut().filter(|delivery| delivery.notice.destination == destination);
-        waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
+    /// Lets the rejected notices be joined again. The destination works now, so it may have refused every message.
+    /// One that was rejected alone may spoil a joined message, so it needs proof that the destination `has_changed`.
+    fn forget_rejections(&mut self, destination: Destination, has_changed: bool) {
+        for delivery in self.deliveries.iter_mut().filter(|delivery| delivery.notice.destination == destination) {
+            match delivery.last_attempt {
+                LastAttempt::Rejected if !has_changed => {}
+                LastAttempt::Rejected | LastAttempt::RejectedAmong(_) => delivery.last_attempt = LastAttempt::Failed,
+                LastAttempt::None | LastAttempt::Failed => {}
+            }
+        }
     }
 
-    pub fn retain_destinations(&mut self, destinations: &[Destination]) {
+    pub(super) fn retain_destinations(&mut self, destinations: &[Destination]) {
+        self.waits.retain(|destination, _| destinations.contains(destination));
         for removed in
             self.deliveries.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination))
         {
             log_dropped(&removed, "its destination is no longer configured");
         }
-    }
-
-    /// Whether each of `destinations` has failed to take a notice that was queued at least `limit` ago.
-    pub fn is_stuck(&self, wall_ms: u64, destinations: &[Destination], limit: Duration) -> bool {
-        let is_stuck = |delivery: &Delivery| {
-            delivery.error.is_some() && Duration::from_millis(wall_ms.saturating_sub(delivery.queued_ms)) >= limit
-        };
-        !destinations.is_empty()
-            && destinations.iter().all(|destination| self.deliveries_to(*destination).any(is_stuck))
-    }
-
-    /// The backlog of every destination that has a failed delivery, described by its oldest notice. A notice that waits
-    /// for several destinations counts once in the total.
-    pub fn undelivered(&self) -> UndeliveredPages {
-        let errors =
-            self.deliveries.iter().filter_map(|delivery| Some((delivery.notice.destination, delivery.error.as_ref()?)));
-        let last_errors: BTreeMap<_, _> = errors.collect();
-
-        let mut notice_ids = BTreeSet::new();
-        let mut destinations = Vec::new();
-        for (destination, error) in last_errors {
-            let waiting: Vec<_> = self.deliveries_to(destination).filter(|delivery| !delivery.is_refresh).collect();
-            notice_ids.extend(waiting.iter().map(|delivery| delivery.notice.id));
-            destinations.extend(waiting.iter().min_by_key(|delivery| delivery.queued_ms).map(|oldest| PageBacklog {
-                destination: destination.to_string(),
-                count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
-                since: format_rfc3339(oldest.queued_ms / 1000 * 1000),
-                cause: oldest.notice.topic.cause.to_string(),
-                subject: oldest.notice.topic.subject_or_node().to_owned(),
-                error: oldest.error.as_ref().unwrap_or(error).clone(),
-            }));
-        }
-        UndeliveredPages { count: u32::try_from(notice_ids.len()).unwrap_or(u32::MAX), destinations }
     }
 
     pub(super) fn deliveries_to_save(&self) -> Vec<Delivery> {
@@ -364,10 +359,11 @@ impl DeliveryQueue {
         let (sending, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.deliveries).into_iter().partition(|new| new.sending);
         self.deliveries = sending;
-        for delivery in saved.into_iter().take(Destination::all().count() * MAX_WAITING).chain(waiting) {
+        for delivery in saved.into_iter().chain(waiting) {
             self.last_id = self.last_id.max(delivery.notice.id);
-            self.add(delivery);
+            self.deliveries.push(delivery);
         }
+        Destination::all().for_each(|destination| self.drop_surplus(destination));
     }
 }
 

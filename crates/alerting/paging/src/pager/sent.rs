@@ -1,5 +1,6 @@
 //! The texts of the alerts that were sent. A resolved notice quotes them, and Alertmanager must hear them again.
 
+use crate::destination::Destination;
 use crate::notice::{PageMessage, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,13 +34,18 @@ impl SentAlert {
     }
 }
 
-/// The open and the recently resolved alerts, sorted by the time of their last page, oldest first.
+/// The open and the recently resolved alerts.
 #[derive(Debug, Default)]
-pub struct SentAlerts(Vec<SentAlert>);
+pub struct SentAlerts {
+    /// Sorted by the time of their last page, oldest first.
+    alerts: Vec<SentAlert>,
+    /// The digest of the URL that each destination had when they were sent.
+    pub(super) addresses: BTreeMap<Destination, u64>,
+}
 
 impl SentAlerts {
     pub(super) fn open_pages(&self) -> impl Iterator<Item = &PageMessage> {
-        self.0.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
+        self.alerts.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
     }
 
     pub fn open_topics(&self) -> impl Iterator<Item = &Topic> {
@@ -47,7 +53,7 @@ impl SentAlerts {
     }
 
     pub(super) fn open_pages_mut(&mut self) -> impl Iterator<Item = &mut PageMessage> {
-        self.0.iter_mut().filter(|alert| alert.resolved_at.is_none()).map(|alert| &mut alert.message)
+        self.alerts.iter_mut().filter(|alert| alert.resolved_at.is_none()).map(|alert| &mut alert.message)
     }
 
     pub(super) fn find_open(&self, topic: &Topic) -> Option<&PageMessage> {
@@ -67,8 +73,8 @@ impl SentAlerts {
             page.diagnosis.clone_from(&open.diagnosis);
         }
 
-        self.0.retain(|alert| alert.message.topic != page.topic);
-        self.0.push(SentAlert { message: page.clone(), refreshed_at: now, resolved_at: None });
+        self.alerts.retain(|alert| alert.message.topic != page.topic);
+        self.alerts.push(SentAlert { message: page.clone(), refreshed_at: now, resolved_at: None });
         page
     }
 
@@ -80,7 +86,8 @@ impl SentAlerts {
         ended_ms: u64,
         spells: Option<BadSpells>,
     ) -> Option<PageMessage> {
-        let alert = self.0.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
+        let alert =
+            self.alerts.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
         alert.resolved_at = Some(now);
         alert.refreshed_at = now;
         alert.message.ended_ms = Some(ended_ms.max(alert.message.started_ms));
@@ -98,7 +105,7 @@ impl SentAlerts {
 
     /// Marks the alerts on `topics` that are about `persona` as ending because that persona was turned off.
     pub fn set_turned_off(&mut self, persona: &str, topics: &[Topic]) {
-        let messages = self.0.iter_mut().map(|alert| &mut alert.message);
+        let messages = self.alerts.iter_mut().map(|alert| &mut alert.message);
         for message in messages.filter(|message| topics.contains(&message.topic)) {
             message.is_turned_off |= message.topic.subject.as_deref() == Some(persona);
         }
@@ -111,22 +118,23 @@ impl SentAlerts {
     /// Returns the messages that are due to be resent to Alertmanager, and forgets the resolved ones that never will
     /// be.
     pub(super) fn take_refreshes(&mut self, now: Timestamp) -> Vec<PageMessage> {
-        self.0.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) <= RESOLVED_REPEAT_PERIOD));
+        self.alerts
+            .retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) <= RESOLVED_REPEAT_PERIOD));
         let refresh = |alert: &mut SentAlert| {
             alert.refreshed_at = now;
             alert.message.clone()
         };
-        self.0.iter_mut().filter(|alert| alert.needs_refresh(now)).map(refresh).collect()
+        self.alerts.iter_mut().filter(|alert| alert.needs_refresh(now)).map(refresh).collect()
     }
 
     /// Inserts the alerts that an earlier pager saved, ahead of the present ones. Skips a topic that is already there.
     pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<PageMessage>) {
-        let mut topics: BTreeSet<_> = self.0.iter().map(|alert| alert.message.topic.clone()).collect();
+        let mut topics: BTreeSet<_> = self.alerts.iter().map(|alert| alert.message.topic.clone()).collect();
         let sent = saved.into_iter().filter(|message| !message.is_covered && topics.insert(message.topic.clone()));
 
         let restored =
             sent.take(MAX_RESTORED).map(|message| SentAlert { message, refreshed_at: now, resolved_at: None });
-        self.0.splice(..0, restored);
+        self.alerts.splice(..0, restored);
     }
 
     /// What the alerter must know of the open alerts after a restart.

@@ -6,9 +6,11 @@
 
 use super::queue::{Delivery, DeliveryQueue};
 use super::sent::SentAlerts;
+use crate::destination::Destination;
 use crate::notice::PageMessage;
 use crate::saved_state::state_directory;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -22,7 +24,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 
 const VERSION: u32 = 1;
-/// Maximum file size, in bytes. It is enough for full queues in which every text has the maximum length.
+/// Maximum file size, in bytes. It is enough for about 2,000 notices of the maximum length, or 40,000 usual ones.
 pub const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 
@@ -34,6 +36,8 @@ pub struct Spool {
     pub(super) queue: Vec<Delivery>,
     #[serde(default, skip_serializing_if = "AlerterMemory::is_empty")]
     memory: AlerterMemory,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    addresses: BTreeMap<Destination, u64>,
     /// The boot in which `memory` was saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     boot: Option<String>,
@@ -46,11 +50,19 @@ fn current_boot_id() -> Option<String> {
 
 impl Spool {
     pub(super) fn new(alerts: Vec<PageMessage>, queue: Vec<Delivery>) -> Self {
-        Self { version: VERSION, alerts, queue, memory: AlerterMemory::default(), boot: None }
+        Self {
+            version: VERSION,
+            alerts,
+            queue,
+            memory: AlerterMemory::default(),
+            addresses: BTreeMap::new(),
+            boot: None,
+        }
     }
 
     pub fn snapshot(sent: &SentAlerts, queue: &DeliveryQueue) -> Self {
-        Self::new(sent.open_pages().cloned().collect(), queue.deliveries_to_save())
+        let spool = Self::new(sent.open_pages().cloned().collect(), queue.deliveries_to_save());
+        Self { addresses: sent.addresses.clone(), ..spool }
     }
 
     /// Leaves the open alerts out. Without a destination nobody was told of them.
@@ -71,6 +83,7 @@ impl Spool {
 
     pub fn restore(self, now: Timestamp, sent: &mut SentAlerts, queue: &mut DeliveryQueue) {
         sent.restore(now, self.alerts);
+        sent.addresses.extend(self.addresses);
         queue.restore(self.queue);
     }
 

@@ -1,14 +1,15 @@
 mod acks;
 pub(crate) mod incidents;
+mod owed;
 pub(super) mod released;
 mod storms;
 
 use super::heartbeat::{HeartbeatOutcome, HeartbeatSchedule};
-use super::queue::{DeliveryQueue, MAX_WAITING};
+use super::queue::{DeliveryQueue, MAX_ENDED};
 use super::sent::SentAlerts;
 use super::spool::Spool;
 use crate::destination::Destination::{Alertmanager, Program, Webhook};
-use crate::notice::{DeliveryError, Notice, PageMessage, RetryAdvice, Topic};
+use crate::notice::{Attempt, DeliveryError, Notice, PageMessage, RetryAdvice, Topic};
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -27,6 +28,10 @@ impl DeliveryQueue {
     fn take_one(&mut self, now: Timestamp) -> Option<Notice> {
         let [notice] = self.take_due(now)?.try_into().unwrap();
         Some(notice)
+    }
+
+    fn record_one(&mut self, now: Timestamp, notice: &Notice, result: Result<(), DeliveryError>) {
+        self.record_attempt(now, std::slice::from_ref(notice), Attempt { named: 1, result });
     }
 }
 
@@ -56,14 +61,14 @@ fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
     queue.push_refresh(0, &raised, Alertmanager(0));
     let notice = queue.take_one(at(300)).unwrap();
     assert_eq!((notice.destination, notice.started_ms, queue.deliveries_to_save().len()), (Alertmanager(0), 7, 0));
-    queue.record_attempt(at(300), 0, &notice, Err("down".into()));
+    queue.record_one(at(300), &notice, Err("down".into()));
     assert_eq!((queue.undelivered().count, queue.next_attempt_time()), (0, None));
 }
 
 #[test]
-fn only_the_failing_destination_is_retried_for_seven_days() {
+fn a_resolved_notice_is_retried_for_seven_days_and_only_where_it_has_failed() {
     let mut queue = DeliveryQueue::default();
-    queue.push(0, &page("a"), &[Webhook, Program]);
+    queue.push(0, &resolved("a"), &[Webhook, Program]);
     let mut webhook = Vec::new();
     let mut command = 0;
     while let Some(now) = queue.next_attempt_time() {
@@ -75,7 +80,7 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
         } else {
             command += 1
         }
-        queue.record_attempt(now, second * 1000, &notice, if dead { Err("down".into()) } else { Ok(()) });
+        queue.record_one(now, &notice, if dead { Err("down".into()) } else { Ok(()) });
     }
     assert_eq!((&webhook[..5], command), (&[0, 1, 3, 8, 18][..], 1));
     assert_eq!(webhook.last().unwrap() / 86_400, 7);
@@ -86,9 +91,12 @@ fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let notice = queue.take_one(at(0)).unwrap();
-    queue.record_attempt(at(0), 0, &notice, Err("down".into()));
+    queue.record_one(at(0), &notice, Err("down".into()));
 
-    let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(minutes * 60_000, to, Duration::from_mins(10));
+    let limit = Duration::from_mins(10);
+    let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(incidents::now(minutes * 60), to, limit);
+    let set_back = zeta_bft_outages::ClockReading { boot: at(600), unix_ms: 0 };
+    assert!(queue.is_stuck(set_back, &[Webhook], limit));
     assert!(is_stuck(10, &[Webhook]));
     assert!(!is_stuck(9, &[Webhook]) && !is_stuck(10, &[Webhook, Program]) && !is_stuck(10, &[]));
 }
@@ -98,27 +106,12 @@ fn rejected() -> Result<(), DeliveryError> {
 }
 
 #[test]
-fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_for_a_day() {
-    let mut queue = DeliveryQueue::default();
-    let mut attempts = Vec::new();
-    queue.push(0, &page("a"), &[Webhook]);
-    while let Some(now) = queue.next_attempt_time() {
-        assert_eq!(queue.undelivered().count, u32::from(!attempts.is_empty()));
-        let notice = queue.take_one(now).unwrap();
-        let second = now.saturating_since(Timestamp::ZERO).as_secs();
-        attempts.push(second);
-        queue.record_attempt(now, second * 1000, &notice, rejected());
-    }
-    assert_eq!(attempts, [0, 10, 70, 670, 4270, 87_070]);
-}
-
-#[test]
 fn a_rejected_page_that_is_raised_again_stays_queued_without_delaying_its_resolution() {
     let mut queue = DeliveryQueue::default();
     let mut reject = |message: PageMessage| {
         queue.push(0, &message, &[Webhook]);
         let notice = queue.take_one(at(0)).unwrap();
-        queue.record_attempt(at(0), 0, &notice, rejected());
+        queue.record_one(at(0), &notice, rejected());
         queue.deliveries_to_save().len()
     };
     assert!((0..20).all(|_| reject(page("a")) == 1));
@@ -131,7 +124,7 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let notice = queue.take_one(at(0)).unwrap();
-    queue.record_attempt(at(0), 0, &notice, Err(pause_for(90)));
+    queue.record_one(at(0), &notice, Err(pause_for(90)));
     queue.push(0, &page("b"), &[Webhook, Program]);
     assert_eq!(queue.take_one(at(1)).unwrap().destination, Program);
     assert_eq!((queue.take_one(at(89)), queue.next_attempt_time()), (None, Some(at(90))));
@@ -182,30 +175,32 @@ fn notices_are_ordered_per_topic_and_repeated_pages_are_merged() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let first = queue.take_one(at(0)).unwrap();
-    queue.record_attempt(at(0), 0, &first, Err("down".into()));
+    queue.record_one(at(0), &first, Err("down".into()));
     for message in [page("a"), resolved("a"), page("b")] {
         queue.push(0, &message, &[Webhook]);
     }
     assert_eq!(queue.undelivered().count, 3);
     let mut sent = Vec::new();
     while let Some(notice) = queue.take_one(at(0)) {
-        queue.record_attempt(at(0), 0, &notice, Ok(()));
+        queue.record_one(at(0), &notice, Ok(()));
         sent.push(format!("{} {}", notice.text, notice.status()));
     }
     assert_eq!(sent, ["b firing", "a firing", "a resolved"]);
 }
 
 #[test]
-fn a_full_queue_drops_resolved_notices_first_and_does_not_affect_other_destinations() {
+fn a_full_queue_drops_resolved_notices_first_and_never_an_open_page() {
     let mut queue = DeliveryQueue::default();
-    queue.push(0, &page("first"), &[Webhook, Program]);
-    queue.push(0, &resolved("first"), &[Webhook]);
-    (1..MAX_WAITING).for_each(|n| queue.push(0, &page(&n.to_string()), &[Webhook]));
-    let count =
-        |queue: &DeliveryQueue, word| serde_json::to_string(&queue.deliveries_to_save()).unwrap().matches(word).count();
-    assert_eq!((queue.deliveries_to_save().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 2));
-    queue.push(0, &page("last"), &[Webhook]);
-    assert_eq!((queue.deliveries_to_save().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 1));
+    queue.push(0, &page("open"), &[Webhook]);
+    queue.push(0, &page("ended"), &[Webhook]);
+    queue.mark_problem_ended(&page("ended").topic, 1);
+    queue.push(0, &resolved("first"), &[Webhook, Program]);
+    (1..MAX_ENDED).for_each(|n| queue.push(0, &resolved(&n.to_string()), &[Webhook]));
+
+    let saved = queue.deliveries_to_save();
+    let kept: Vec<_> = saved.iter().take(4).map(|it| (it.notice.text.as_str(), it.notice.destination)).collect();
+    assert_eq!(kept, [("open", Webhook), ("ended", Webhook), ("first", Program), ("1", Webhook)]);
+    assert_eq!(saved.len(), MAX_ENDED + 2);
 }
 
 #[test]
@@ -240,14 +235,14 @@ fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
 
     let first = queue.take_one(at(0)).unwrap();
     assert_eq!((first.is_update, &first.diagnosis), (false, &None));
-    queue.record_attempt(at(0), 0, &first, Err(DeliveryError { reason: "404".into(), retry: RetryAdvice::Rejected }));
+    queue.record_one(at(0), &first, Err(DeliveryError { reason: "404".into(), retry: RetryAdvice::Rejected }));
     assert_eq!(queue.take_one(at(1)), None);
     assert_eq!(queue.take_one(at(10)).unwrap(), first);
-    queue.record_attempt(at(10), 0, &first, Ok(()));
+    queue.record_one(at(10), &first, Ok(()));
 
     let update = queue.take_one(at(10)).unwrap();
     assert!(update.is_update && update.id != first.id);
-    queue.record_attempt(at(10), 0, &update, Err("503".into()));
+    queue.record_one(at(10), &update, Err("503".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
     assert_eq!(queue.take_one(at(10)).unwrap().status(), "resolved");
 }

@@ -21,6 +21,8 @@ const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
 const MAX_BODY: usize = 32 * 1024;
 /// Maximum time spent reading a response's body.
 const BODY_LIMIT: Duration = Duration::from_secs(1);
+/// ntfy's code for an account that has not accepted the server's terms (`server/errors.go`).
+const NTFY_TERMS_NOT_ACCEPTED: u32 = 40303;
 
 pub(super) struct HttpRequest {
     pub(super) url: Url,
@@ -105,6 +107,7 @@ pub(super) fn check_response(status: StatusCode, retry_after: Option<&str>, body
         200..=299 => return Ok(()),
         300..=399 => "; redirects are not followed, so configure the final URL",
         400 => "; check the URL and the token",
+        403 if is_about_ntfy_terms(body) => "; log in to ntfy's web app, and accept its terms of service",
         401 | 403 => "; check the token or login",
         404 | 405 | 410 => "; check the URL's path",
         _ => "",
@@ -119,8 +122,12 @@ pub(super) fn check_response(status: StatusCode, retry_after: Option<&str>, body
     Err(DeliveryError { reason: format!("HTTP {status}{advice}"), retry })
 }
 
+fn is_about_ntfy_terms(body: &[u8]) -> bool {
+    serde_json::from_slice::<Value>(body).is_ok_and(|answer| answer["code"] == NTFY_TERMS_NOT_ACCEPTED)
+}
+
 /// The retry delay that the server asks for, rounded up to whole seconds. It comes from a Discord or Telegram body, or
-/// else from the `Retry-After` header (RFC 9110). Discord's header can be in milliseconds, for a URL without a version.
+/// else from the `Retry-After` header (RFC 9110).
 fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
     let time_until = |date: &str| {

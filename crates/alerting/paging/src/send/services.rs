@@ -93,6 +93,7 @@ pub(super) fn build_request(
         }
         Destination::Slack => RequestBody::Json(slack_body(notice)),
         Destination::Discord => {
+            pin_discord_api(&mut url);
             // Add `wait=true`. Without it, Discord reports success even for a message that it did not save.
             let others = query_pairs(&url).filter(|pair| !pair.starts_with("wait="));
             url.query = format!("?{}", others.chain(["wait=true"]).collect::<Vec<_>>().join("&"));
@@ -202,6 +203,17 @@ fn slack_body(notice: &Notice) -> Value {
     json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
 }
 
+/// Asks Discord for version 10 of its API. The URL that its app gives out has no version, and so gets version 6, which
+/// states `retry_after` in milliseconds (Discord's API reference, and its change log for version 8).
+fn pin_discord_api(url: &mut Url) {
+    let domain = url.host.rsplitn(3, '.').take(2).collect::<Vec<_>>();
+    if matches!(domain[..], ["com", "discord" | "discordapp"])
+        && let Some((_, webhook)) = url.path.split_once("/webhooks/")
+    {
+        url.path = format!("/api/v10/webhooks/{webhook}");
+    }
+}
+
 /// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
 /// could end the block.
 fn discord_body(notice: &Notice) -> Value {
@@ -274,8 +286,8 @@ fn alert_summary(origin: PageOrigin<'_>, notice: &Notice) -> String {
     format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
 }
 
-/// Whether `destination` gets the whole of a digest with this text.
-pub fn digest_fits(destination: Destination, text: &str) -> bool {
+/// Whether `destination` gets the whole of a digest or a joined message with this text.
+pub fn fits_whole(destination: Destination, text: &str) -> bool {
     match destination {
         Destination::Ntfy => text.len() <= NTFY_TEXT,
         Destination::Slack => without_broadcasts(text).len() <= SLACK_TEXT,

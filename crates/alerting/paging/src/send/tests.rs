@@ -1,7 +1,7 @@
 use super::client::{HttpRequest, RequestBody, check_response};
 use super::services::{PageOrigin, build_request};
 use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::{Notice, RetryAdvice, Topic};
+use crate::notice::{DeliveryError, Notice, RetryAdvice, Topic};
 use crate::url::Url;
 use hyper::StatusCode;
 use proptest::prelude::*;
@@ -49,7 +49,23 @@ fn markup_and_mentions_in_a_page_are_escaped() {
 
 /// All that a person reads, without the service's frame.
 fn shown(notice: Notice, text: PageText) -> String {
-    let request = build(&notice.with_final_text("n", text), URL, None).unwrap();
+    request_text(&notice.with_final_text("n", text))
+}
+
+/// The result of a response with this status and `Retry-After`.
+pub(crate) fn response(status: u16, pause_s: Option<u64>) -> Result<(), DeliveryError> {
+    check_response(StatusCode::from_u16(status).unwrap(), pause_s.map(|pause| pause.to_string()).as_deref(), b"")
+}
+
+/// All that a destination gets of a notice with its final text.
+pub(crate) fn request_text(notice: &Notice) -> String {
+    match notice.destination {
+        Destination::Program => return notice.full_text(),
+        to if to.tracks_alerts() => return body(notice).to_string(),
+        _ => {}
+    }
+
+    let request = build(notice, URL, None).unwrap();
     let title = request.headers.iter().find(|(name, _)| *name == "title").map(|(_, title)| {
         let encoded = title.strip_prefix("=?UTF-8?B?").unwrap().strip_suffix("?=").unwrap();
         String::from_utf8(data_encoding::BASE64.decode(encoded.as_bytes()).unwrap()).unwrap() + "\n"
@@ -134,6 +150,26 @@ fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
         (PagerDuty, URL, "page-pagerduty-token"),
     ] {
         assert!(build(&notice(destination), url, None).err().unwrap().contains(expected), "{destination} {url}");
+    }
+}
+
+#[test]
+fn discord_is_asked_for_a_version_that_states_pauses_in_seconds() {
+    for (url, path) in [
+        ("https://discord.com/api/webhooks/1/t", "/api/v10/webhooks/1/t"),
+        ("https://canary.discordapp.com/api/v6/webhooks/1/t", "/api/v10/webhooks/1/t"),
+        ("https://chat.example.com/api/webhooks/1/t", "/api/webhooks/1/t"),
+    ] {
+        assert_eq!(build(&about_shop(Discord), url, None).unwrap().url.path, path);
+    }
+}
+
+/// The bodies are constructed from ntfy's `server/errors.go`.
+#[test]
+fn ntfys_terms_are_told_from_a_wrong_token() {
+    for (code, advice) in [(40303, "accept its terms of service"), (40301, "check the token or login")] {
+        let body = json!({ "code": code, "http": 403, "error": "forbidden" }).to_string();
+        assert!(check_response(StatusCode::FORBIDDEN, None, body.as_bytes()).unwrap_err().reason.ends_with(advice));
     }
 }
 

@@ -234,7 +234,7 @@ fn join_excess_lines(lines: &mut Vec<String>, max_lines: usize) {
     }
 }
 
-fn truncate_with_ellipsis(text: &str, max_chars: usize) -> String {
+pub(super) fn truncate_with_ellipsis(text: &str, max_chars: usize) -> String {
     if char_count(text) <= max_chars {
         return text.to_owned();
     }

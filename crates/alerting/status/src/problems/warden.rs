@@ -1,7 +1,7 @@
 //! The problem of a warden that is down, and the error with which it last exited. The warden leaves that in a file,
 //! because the process that pages for it may not read the system's log.
 
-use super::{CHECK_CONFIG, Problem, Severity, journal};
+use super::{Problem, Severity, journal};
 use serde::{Deserialize, Serialize};
 use zeta_bft_causes::Cause;
 use zeta_bft_host::files;
@@ -9,6 +9,9 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
+
+/// The next step while no configuration can be loaded.
+const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 
 /// Why a request to the warden failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

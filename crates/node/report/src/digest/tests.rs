@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_outages::BadSpells;
 use zeta_bft_outages::{OutageEnd, OutageEndReason, RecordedCause, RecordedRepair, RepairResult, UptimeSpan};
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::send::digest_fits;
+use zeta_bft_paging::send::fits_whole;
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -145,7 +145,7 @@ fn a_report_has_no_mention_link_or_line_of_its_own() {
 }
 
 #[test]
-fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
+fn a_long_fits_whole_each_destination_and_counts_what_it_leaves_out() {
     let busy = |subjects| {
         let day = |number| (format!("unit-{number}"), subject(&[(FROM + HOUR, MINUTE)], "restart"));
         let open = Problem::new(Cause::Other, Severity::Warning, "@here ".repeat(40), "");
@@ -153,14 +153,14 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
 
-    let short = busy(0).render(|text| digest_fits(Destination::Discord, text));
+    let short = busy(0).render(|text| fits_whole(Destination::Discord, text));
     assert_eq!(short.matches("Its model wrote").count(), 2);
     assert!(short.contains("vera: 24 good ticks") && short.contains("\nLeft out: 1 report. See "), "{short}");
 
     for destination in [Destination::Ntfy, Destination::Slack, Destination::Discord, Destination::Telegram] {
-        let text = busy(100).render(|text| digest_fits(destination, text));
+        let text = busy(100).render(|text| fits_whole(destination, text));
         let missing = 100 - text.matches("\nunit-").count();
-        assert!(digest_fits(destination, &text) && missing < 90, "{text}");
+        assert!(fits_whole(destination, &text) && missing < 90, "{text}");
         assert!(text.contains(&format!("\nLeft out: {missing} subjects, 3 personas, 3 reports. ")), "{text}");
     }
 }

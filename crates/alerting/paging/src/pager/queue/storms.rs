@@ -2,8 +2,11 @@
 //!
 //! A destination gets at most [`MAX_SINGLE`] notices of one kind in a [`WINDOW`], each in its own message. If there are
 //! more, all that wait go in one message, and such messages are [`GAP`] apart. The first notice never waits.
+//!
+//! A joined message that is rejected is tried again in halves, until the notices that the destination refuses are alone.
 
 use super::DeliveryQueue;
+use super::backoff::LastAttempt;
 use crate::destination::Destination;
 use crate::notice::{Notice, NoticeKind};
 use std::collections::BTreeMap;
@@ -14,7 +17,7 @@ const MAX_SINGLE: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
 const GAP: Duration = Duration::from_secs(30);
 
-/// When each of the latest notices was first tried, oldest first.
+/// When each of the latest notices was tried, oldest first. Retries that a back-off paces are left out.
 #[derive(Debug, Default)]
 pub(super) struct RecentMessages(BTreeMap<(Destination, NoticeKind), Vec<Timestamp>>);
 
@@ -34,18 +37,28 @@ impl DeliveryQueue {
         Some((oldest + WINDOW).min(*times.last()? + GAP))
     }
 
-    /// The indices of the deliveries that go in one message with the one at `first`.
-    pub(super) fn join_storm(&mut self, now: Timestamp, first: usize) -> Vec<usize> {
+    /// The indices of the deliveries that go in one message with the one at `first`. `due` are those that may be sent.
+    pub(super) fn join_storm(&mut self, now: Timestamp, first: usize, due: &[usize]) -> Vec<usize> {
         let Some(key) = storm_key(&self.deliveries[first].notice) else { return vec![first] };
-        let is_alike = |index: &usize| storm_key(&self.deliveries[*index].notice) == Some(key);
-        let waiting: Vec<_> = self.ready_indices().filter(is_alike).collect();
+        let last_attempt = self.deliveries[first].last_attempt;
+        let is_alike = |index: &usize| {
+            let other = &self.deliveries[*index];
+            storm_key(&other.notice) == Some(key) && other.last_attempt == last_attempt
+        };
+        let mut joined: Vec<_> = due.iter().copied().filter(is_alike).collect();
 
         let times = self.recent.0.entry(key).or_default();
         times.retain(|at| now.saturating_since(*at) < WINDOW);
-        let joined = if times.len() + waiting.len() > MAX_SINGLE { waiting } else { vec![first] };
+        let is_storm = times.len() + joined.len() > MAX_SINGLE;
+        joined.truncate(match last_attempt {
+            LastAttempt::None | LastAttempt::Failed if is_storm => joined.len(),
+            LastAttempt::RejectedAmong(size) => size.div_ceil(2),
+            LastAttempt::None | LastAttempt::Failed | LastAttempt::Rejected => 1,
+        });
 
-        let first_attempts = joined.iter().filter(|index| self.deliveries[**index].failures == 0);
-        times.extend(first_attempts.map(|_| now));
+        if matches!(last_attempt, LastAttempt::None | LastAttempt::RejectedAmong(_)) {
+            times.extend(joined.iter().map(|_| now));
+        }
         joined
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn of_db(cause: &str) -> Topic {
 }
 
 pub(super) struct Bench {
-    routes: PageRoutes,
+    pub(super) routes: PageRoutes,
     pub(super) sent: SentAlerts,
     pub(super) queue: DeliveryQueue,
 }
@@ -64,7 +64,7 @@ impl Bench {
     pub(super) fn deliver(&mut self) -> Vec<Notice> {
         let next = || {
             let notice = self.queue.take_one(at(0))?;
-            self.queue.record_attempt(at(0), 0, &notice, Ok(()));
+            self.queue.record_one(at(0), &notice, Ok(()));
             Some(notice)
         };
         std::iter::from_fn(next).collect()
@@ -138,7 +138,7 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
         bench.deliver();
         bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None, &[]);
         while let Some(notice) = bench.queue.take_one(at(0)) {
-            bench.queue.record_attempt(at(0), 0, &notice, failure.clone());
+            bench.queue.record_one(at(0), &notice, failure.clone());
         }
 
         bench.page(3, "budget_spent", PageTrigger::First, zeta_bft_causes::PageSeverity::Critical, 3000);
@@ -165,7 +165,7 @@ fn a_page_that_waits_behind_its_resolution_knows_when_its_cause_ended() {
     let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let first = queue.take_one(at(0)).unwrap();
-    queue.record_attempt(at(0), 0, &first, Err("down".into()));
+    queue.record_one(at(0), &first, Err("down".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
 
     let late = queue.take_one(at(9)).unwrap();

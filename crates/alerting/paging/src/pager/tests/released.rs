@@ -1,6 +1,7 @@
-//! Reads the pager's files as releases 0.4.0 to 0.9.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the pager's files as releases 0.4.0 to 0.10.0 wrote them; see `tests/fixtures/released/README.md`.
 
-use super::incidents::now;
+use super::incidents::{Bench, now};
+use crate::destination::Destination;
 use crate::notice::PageMessage;
 use crate::pager::sent::SentAlerts;
 use crate::pager::spool::Spool;
@@ -16,7 +17,10 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 /// Reads the file from the first release that has a recording of this name.
 pub(in crate::pager) fn recorded(name: &str) -> String {
     let read = |version| fs::read_to_string(format!("{FIXTURES}/released/{version}/files/{name}.json"));
-    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"]
+        .into_iter()
+        .find_map(|version| read(version).ok())
+        .unwrap()
 }
 
 #[test]
@@ -83,6 +87,7 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
         "pages-tally",
         "pages-undelivered",
         "pages-acknowledged",
+        "pages-request",
     ] {
         let released = recorded(name);
         let spool = Spool::parse(released.as_bytes()).unwrap();
@@ -112,6 +117,23 @@ fn a_released_alert_keeps_its_labels_when_it_pages_again() {
     let mut sent = SentAlerts::default();
     sent.restore(Timestamp::ZERO, spool.alerts);
     assert!(!sent.record_page(Timestamp::ZERO, page).has_service_labels);
+}
+
+#[test]
+fn an_open_page_of_a_release_is_sent_only_to_the_destinations_that_come_later() {
+    let mut bench = Bench::new();
+    Spool::parse(recorded("pages-request").as_bytes()).unwrap().restore(
+        Timestamp::ZERO,
+        &mut bench.sent,
+        &mut bench.queue,
+    );
+    bench.queue = Default::default();
+    bench.at(0).queue_owed_pages();
+    assert_eq!(bench.deliver(), []);
+
+    bench.routes.all.push(Destination::Slack);
+    bench.at(0).queue_owed_pages();
+    assert_eq!(Vec::from_iter(bench.deliver().iter().map(|notice| notice.destination)), [Destination::Slack]);
 }
 
 #[tokio::test]

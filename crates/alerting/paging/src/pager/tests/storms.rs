@@ -14,7 +14,7 @@ fn messages(seconds: &[u64]) -> Vec<(u64, usize)> {
             queue.push(second * 1000, &page(&number.to_string()), &[Ntfy, Webhook]);
         }
         while let Some(notices) = queue.take_due(at(second)) {
-            notices.iter().for_each(|notice| queue.record_attempt(at(second), second * 1000, notice, Ok(())));
+            queue.record_attempt(at(second), &notices, Attempt { named: notices.len(), result: Ok(()) });
             match notices[0].destination {
                 Ntfy => sent.push((second, notices.len())),
                 _ => webhook_count += 1,
@@ -43,7 +43,7 @@ fn a_joined_message_names_every_subject_and_says_each_error_once() {
         (PageMessage { is_warning: name == "a", ..PageMessage::new(topic, text.clone(), 0) }.into_notice(0, Ntfy), text)
     });
 
-    let joined = Notice::joined("n", &pages).unwrap();
+    let (joined, _) = Notice::joined("n", &pages).unwrap();
     let lines = [
         "n: 4 problems: a, b, c and 1 more",
         r#"a is down: "no database""#,
@@ -62,6 +62,6 @@ fn pages_that_say_different_things_are_not_called_alike() {
         (PageMessage::new(topic, headline.into(), 0).into_notice(0, Ntfy), headline.into())
     });
 
-    let text = Notice::joined("n", &pages).unwrap().text;
+    let text = Notice::joined("n", &pages).unwrap().0.text;
     assert!(text.contains("\nended: a is down for 3 s\nb is down for 3 s\nLikewise: c\n"), "{text}");
 }
