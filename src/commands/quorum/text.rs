@@ -121,7 +121,7 @@ fn repairability_text(overview: &NodeOverview) -> String {
     if is_any_subject_held || has(&[Cause::Budget, Cause::Hold]) {
         return "repairs of some subjects are paused".to_owned();
     }
-    if has(&[Cause::Freeze]) {
+    if has(&[Cause::Freeze, Cause::MassAccusation]) {
         return "only a crash can be repaired".to_owned();
     }
 

@@ -130,7 +130,9 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
 
 /// The fleet's problems, without those that `listed` already reports.
 pub(super) fn from_fleet_problems(fleet_problems: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
-    let is_listed = |kind| listed.iter().any(|problem| problem.cause == kind && problem.subject.is_none());
+    let is_listed = |kind: Cause| {
+        listed.iter().any(|problem| problem.cause.listed_kind() == kind.listed_kind() && problem.subject.is_none())
+    };
     let unlisted = fleet_problems.into_iter().filter(|found| !found.warden_problem_kind.is_some_and(is_listed));
     unlisted.map(|found| found.problem).collect()
 }

@@ -28,6 +28,7 @@ mod incidents;
 mod invariants;
 mod journal;
 mod k3s;
+mod list;
 mod messages;
 mod network;
 mod outcomes;

@@ -6,6 +6,7 @@
 //! itself, so most combinations are ones that no rule names, and some that no real node produces. The judge knows only
 //! what was drawn and what was paged.
 
+use crate::list::{Moment, ProblemList};
 use crate::number;
 use std::time::Duration;
 use testkit::protocol::pager::Sent;
@@ -40,6 +41,7 @@ const UP: Word = (Verdict::Up, None, Reason::TickOk);
 
 struct Run {
     node: Node,
+    list: ProblemList,
     rng: Rng,
     name: SubjectName,
     words: [Word; 3],
@@ -66,6 +68,7 @@ impl Run {
         let node = Node::new(setup);
         Self {
             node,
+            list: ProblemList::default(),
             rng,
             name,
             words: [UP; 3],
@@ -209,7 +212,17 @@ impl Run {
         }
         self.node.step(WardenInput::Timer);
         self.node.play(&[Move::Sync]);
-        self.node.poll_pager();
+        let roster = self.node.roster.clone();
+        let setup = self.node.setup.clone();
+        let unix_ms = self.node.unix_ms();
+        self.node.poll_pager_with(|warden, facts, log, open| {
+            self.list.build(
+                Moment { warden, facts, roster: &roster, policy: &setup.policy, boot: 0, unix_ms },
+                log,
+                open,
+            )
+        });
+        assert_eq!(self.list.violation, None);
     }
 
     /// Returns whether a page was due in this second. An error if none was open.

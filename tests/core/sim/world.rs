@@ -70,6 +70,7 @@ pub struct World {
     clis: Vec<Cli>,
     before_rollback: Option<CliChange>,
     pub pager: Pager,
+    list: crate::list::ProblemList,
     /// When the pager was last polled, and when the machine that it then ran on had booted.
     polled: (u64, u64),
     /// The repairs since a test last took them.
@@ -143,6 +144,7 @@ impl World {
             clis: vec![Cli::default(); plan.personas],
             before_rollback: None,
             pager,
+            list: Default::default(),
             polled: (0, 0),
             repairs: Vec::new(),
             ailment: K3sFault::default(),

@@ -1,9 +1,9 @@
 //! Reads the conditions from the facts. It keeps no state.
 
-mod node;
+mod listed;
 mod subject;
 
-pub(super) use node::{has_problem_ended, node_conditions};
+pub(super) use listed::listed_condition;
 pub(super) use subject::subject_conditions;
 
 use super::facts::{AlerterFacts, AlerterSettings};
@@ -29,6 +29,19 @@ impl<'a> StepContext<'a> {
     pub(super) fn enabled_subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
         let AlerterFacts { warden, node, .. } = self.facts;
         warden.subjects.iter().filter(|subject| !node.turned_off_personas.contains(subject.name.as_str()))
+    }
+
+    pub(super) fn enabled_subject(self, topic: &Topic) -> Option<&'a SubjectFacts> {
+        let name = topic.subject.as_deref()?;
+        self.enabled_subjects().find(|subject| subject.name.as_str() == name)
+    }
+
+    /// Whether there is evidence that the problem is over, given that it has no condition now.
+    pub(super) fn has_ended(self, topic: &Topic) -> bool {
+        if topic.outage_subject().is_none() {
+            return self.facts.node.ends.contains_key(topic);
+        }
+        self.enabled_subject(topic).is_none_or(|subject| subject::works_again(subject, topic.cause))
     }
 
     pub(super) fn downtime(self, subject: &SubjectFacts) -> Option<&'a Downtime> {
@@ -65,14 +78,14 @@ pub(super) struct Condition {
     pub(super) topic: Topic,
     pub(super) rule: PageRule,
     pub(super) readiness: Readiness,
+    /// The position of its problem in the list. `None` for a subject's outage.
+    pub(super) problem_index: Option<usize>,
     /// The subject that it is about, even if its topic has none.
     pub(super) subject_name: Option<String>,
     /// When it began, if the facts say so.
     pub(super) since: Option<Moment>,
     /// Whether `since` is when the fault began, and not only when it was first seen.
     pub(super) is_start_known: bool,
-    /// Whether it seems to be over, and stays listed only until that is confirmed.
-    pub(super) is_ending: bool,
     /// The part of its wait that has passed by the time that it appears.
     pub(super) head_start: Duration,
     /// Whether it sends no page now. It still keeps an earlier one open.
@@ -123,9 +136,9 @@ impl Condition {
             topic,
             rule,
             readiness: Readiness::AfterWait,
+            problem_index: None,
             since: None,
             is_start_known: false,
-            is_ending: false,
             head_start: Duration::ZERO,
             is_silenced: false,
             needs_person: false,

@@ -32,12 +32,10 @@ pub struct AlerterFacts<'a> {
 pub struct NodeFacts {
     /// The problems of the node's list that may page, most severe first. An undelivered page is one of them.
     pub listed_problems: Vec<ListedProblem>,
-    /// Whether the list may still lack problems, because the warden has just started.
-    pub is_starting: bool,
+    /// When each problem that is known to be over has ended, in Unix milliseconds.
+    pub ends: BTreeMap<Topic, u64>,
     /// The personas that the configuration keeps stopped.
     pub turned_off_personas: BTreeSet<String>,
-    /// The open alerts about warnings that no quorum of agents has ruled out.
-    pub unchecked_warnings: BTreeSet<Topic>,
     /// The latest error line of each crashed unit or failing persona, by subject.
     pub error_lines: BTreeMap<String, ErrorDigest>,
     /// A digest of the models' answers, for each open alert that has any.
@@ -60,6 +58,8 @@ pub struct DiskDependencies {
 /// An entry of the node's problem list that may page.
 #[derive(Clone, Debug)]
 pub struct ListedProblem {
+    /// Its position in the whole list.
+    pub index: usize,
     pub topic: Topic,
     /// The subject under which it is listed. A warning about a k3s node has one, although its topic has none.
     pub subject: Option<String>,
@@ -72,8 +72,6 @@ pub struct ListedProblem {
     pub since_ms: Option<u64>,
     /// Whether that is when the fault began, and not only when it was first seen.
     pub is_start_known: bool,
-    /// Whether it seems to be over, and stays listed only until that is confirmed.
-    pub is_ending: bool,
     /// Whether only the operator's hold causes it. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,

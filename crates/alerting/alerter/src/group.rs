@@ -1,6 +1,6 @@
 //! One problem from its first sign to its resolved notice.
 
-use super::conditions::{self, Condition, Readiness, StepContext};
+use super::conditions::{Condition, Readiness, StepContext};
 use super::disk_pressure;
 use super::flapping::{CalmPeriod, RecentResolutions, UPTIME_FACTOR};
 use super::good_runs::GoodRuns;
@@ -49,10 +49,8 @@ pub(super) struct Alert {
 /// One problem from its first sign to its resolved notice: its waits, its open alerts and what they have said.
 #[derive(Clone, Debug)]
 pub(super) struct AlertGroup {
-    /// When the problem began. For a subject, this is only when the wait of its last bad spell began.
+    /// When the problem's wait began. For a subject, that is the wait of its last bad spell.
     pub(super) since: Option<Moment>,
-    /// Since when it has seemed to be over, while its condition lasted. The resolved notice gives that time.
-    ending_since_ms: Option<u64>,
     /// The start that the first of the open pages gave, in Unix milliseconds.
     pub(super) first_paged_start_ms: Option<u64>,
     /// The newest page comes last.
@@ -71,7 +69,6 @@ impl AlertGroup {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             since: None,
-            ending_since_ms: None,
             first_paged_start_ms: None,
             alerts: Vec::new(),
             history: PageHistory::default(),
@@ -85,11 +82,6 @@ impl AlertGroup {
 
     pub(super) fn has_open_alert(&self) -> bool {
         !self.alerts.is_empty()
-    }
-
-    /// Whether an alert is over, and waits to be resolved.
-    pub(super) fn has_ended_alert(&self) -> bool {
-        self.alerts.iter().any(|alert| alert.over_since.is_some())
     }
 
     pub(super) fn last_paged_at(&self) -> Option<Moment> {
@@ -208,25 +200,18 @@ impl AlertGroup {
         self.history.error_lines.observe(*line, may_be_news);
     }
 
-    /// Updates the start and the end of a problem that is not a subject's outage.
+    /// Notes when the wait of a problem that is not a subject's outage began.
     fn track_problem(&mut self, context: StepContext<'_>, conditions: &[Condition]) {
-        let Some(condition) = conditions.first() else {
-            // What an earlier warden saw may take a while to be listed again.
-            let may_return =
-                self.inherited_start(context).is_some() && context.now.since(context.started) < CATCH_UP_TIME;
-            if !self.has_open_alert() && self.waits.is_empty() && !may_return {
-                self.since = None;
-            }
+        if !conditions.is_empty() {
+            self.since.get_or_insert(context.now);
             return;
-        };
+        }
 
-        self.ending_since_ms =
-            if condition.is_ending { Some(self.ending_since_ms.unwrap_or(context.now.unix_ms)) } else { None };
-
-        // A problem that returns before its alert is resolved gets a new start.
-        let has_returned = self.has_ended_alert();
-        let first_seen = if has_returned { context.now } else { self.since.unwrap_or(context.now) };
-        self.since = Some(condition.since.map_or(first_seen, |stated| first_seen.earlier(stated)));
+        // What an earlier warden saw may take a while to be listed again.
+        let may_return = self.inherited_start(context).is_some() && context.now.since(context.started) < CATCH_UP_TIME;
+        if !self.has_open_alert() && self.waits.is_empty() && !may_return {
+            self.since = None;
+        }
     }
 
     /// Notes which alerts are over. Once all of those have been over for their calm time, and the subject works,
@@ -245,7 +230,7 @@ impl AlertGroup {
 
         for alert in &mut self.alerts {
             let is_present = conditions.iter().any(|condition| condition.topic == alert.topic && !condition.is_event);
-            let is_over = !is_present && !has_disk_pressure && conditions::has_problem_ended(context, &alert.topic);
+            let is_over = !is_present && !has_disk_pressure && context.has_ended(&alert.topic);
             alert.over_since = if is_over { Some(alert.over_since.unwrap_or(now)) } else { None };
         }
 
@@ -254,7 +239,8 @@ impl AlertGroup {
             now.since(since) >= rule_selector(topic).rule(context.settings).calm
                 && self.calm.has_passed(context, since, subject)
         };
-        let ended_ms = ended_alerts().map(|(since, _)| since.unix_ms).max()?;
+        let end_ms = |(since, topic): (Moment, &Topic)| *context.facts.node.ends.get(topic).unwrap_or(&since.unix_ms);
+        let ended_ms = ended_alerts().map(end_ms).max()?;
         if !ended_alerts().all(is_calm) || subject.is_some_and(|subject| subject.health != SubjectHealth::Works) {
             return None;
         }
@@ -277,7 +263,7 @@ impl AlertGroup {
             );
             self.history.close(conditions);
         }
-        Some(Notice::Resolved { topics, ended_ms: self.ending_since_ms.take().unwrap_or(ended_ms), spells })
+        Some(Notice::Resolved { topics, ended_ms, spells })
     }
 
     /// Whether `condition` may page now: its wait is over, it is not silenced, and it is not an event that has paged
@@ -328,17 +314,22 @@ impl AlertGroup {
         // A subject that works, and only needs attention, has no outage.
         let mut span = downtime.and_then(|downtime| downtime.span).unwrap_or_else(|| OutageSpan {
             is_only_noticed: !condition.is_start_known,
-            ..OutageSpan::unbroken(self.began().unix_ms)
+            ..OutageSpan::unbroken(condition.since.unwrap_or(self.began()).unix_ms)
         });
         // The clock may have been set back to before the start.
         span.since_ms = span.since_ms.min(now.unix_ms);
-        if subject.is_none() {
-            self.since = Some(self.began());
-        }
         // The earlier outages of a series may have had a page of their own.
         let was_resolved = self.recent_resolutions.0.last().is_some_and(|last| last.at.unix_ms > span.start_ms());
         self.first_paged_start_ms.get_or_insert(if was_resolved { span.since_ms } else { span.start_ms() });
-        Some(DuePage { topic, trigger, severity, span, has_other_cause, needs_person: condition.needs_person })
+        Some(DuePage {
+            topic,
+            trigger,
+            severity,
+            span,
+            has_other_cause,
+            needs_person: condition.needs_person,
+            problem_index: condition.problem_index,
+        })
     }
 
     /// The condition that pages now, if any, and why. Without an open alert, that is the first one that is due. With

@@ -1,6 +1,6 @@
 //! Sorts the conditions into groups.
 
-use super::conditions::{Condition, StepContext, node_conditions, subject_conditions};
+use super::conditions::{Condition, StepContext, listed_condition, subject_conditions};
 use super::group::{AlertGroup, GroupKey};
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::warden::facts::SubjectFacts;
@@ -20,7 +20,7 @@ pub(super) fn prepare_group_inputs<'a>(
     groups: &BTreeMap<GroupKey, AlertGroup>,
 ) -> Vec<GroupInput<'a>> {
     let mut inputs: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
-    for condition in node_conditions(context) {
+    for condition in context.facts.node.listed_problems.iter().map(|listed| listed_condition(context, listed)) {
         let (conditions, _) = inputs.entry(GroupKey::Problem(condition.topic.clone())).or_default();
         // Of several conditions with one topic, only the first counts.
         if conditions.is_empty() {

@@ -59,7 +59,7 @@ pub(super) fn give_causes_head_start(
             .iter()
             .filter(|(effect, _)| inhibition_time(context, &empty_group, &cause.topic, effect).is_some());
         let longest = effects.map(|(_, age)| *age).max().unwrap_or_default();
-        cause.head_start = longest.min(cause.rule.wait.saturating_sub(DEFAULT_CALM));
+        cause.head_start = longest.min(cause.rule.wait.saturating_sub(DEFAULT_CALM)).max(cause.head_start);
     }
 }
 

@@ -2,7 +2,8 @@
 //! [`AlerterFacts`] and the time, and returns [`Notice`]s. Nothing flows back to the protocol core.
 //!
 //! The facts give *conditions*, each of which could page under one [`Topic`]. All conditions of one subject's outage
-//! form one *group*, and any other problem is a group by itself. The rules for a group are:
+//! form one *group*. Any other condition is an entry of the warden's problem list, and a group by itself. The warden
+//! says when such a problem began and ended. The rules for a group are:
 //!
 //! 1. The first condition that has lasted for its [wait](waits) pages, unless another group's page
 //!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition once the
@@ -37,7 +38,6 @@ pub use notice::{DuePage, Notice, PageTrigger, Topic};
 
 use group::{AlertGroup, GroupKey};
 use group_input::GroupInput;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use time::Moment;
 use zeta_bft_outages::ClockReading;
@@ -64,7 +64,7 @@ impl Alerter {
     /// Returns the notices about one problem, when nothing else is known. All other alerts stay as they are.
     pub fn step_alone(&mut self, now: ClockReading, problem: ListedProblem) -> Vec<Notice> {
         let key = GroupKey::Problem(problem.topic.clone());
-        let node = NodeFacts { listed_problems: vec![problem], is_starting: true, ..NodeFacts::default() };
+        let node = NodeFacts { listed_problems: vec![problem], ..NodeFacts::default() };
         let facts = AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &node };
         self.step_groups(now, facts, |other| *other == key)
     }
@@ -100,40 +100,13 @@ impl Alerter {
         notices
     }
 
-    /// What the problem list needs to know of the pages.
-    pub fn page_state(&self) -> PageState {
-        let mut state = PageState::default();
-        for (key, group) in &self.groups {
-            match (key, group.since, group.first_paged_start_ms) {
-                (GroupKey::Subject(name), _, Some(start_ms)) if group.has_paged_for_outage() => {
-                    state.open_outages.insert(name.clone(), start_ms);
-                }
-                (GroupKey::Problem(topic), Some(since), _) if !group.has_ended_alert() => {
-                    state.problem_starts.insert(topic.clone(), since.unix_ms);
-                }
-                _ => {}
-            }
+    /// The start that the first of the open pages about this topic's problem gave, in Unix milliseconds. `None` if they
+    /// are about a subject that worked, and only needed attention.
+    pub fn paged_start_ms(&self, topic: &Topic) -> Option<u64> {
+        let group = self.groups.get(&GroupKey::for_topic(topic))?;
+        if topic.outage_subject().is_some() && !group.has_paged_for_outage() {
+            return None;
         }
-        state
+        group.first_paged_start_ms
     }
-}
-
-/// What the alerter remembers across restarts. Times are Unix milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PageState {
-    /// Each subject whose outage has an open page, with the start that its first page gave.
-    pub open_outages: BTreeMap<String, u64>,
-    /// The start of each problem that is no subject's outage. One that is over is left out, so that its return gets a
-    /// new start.
-    #[serde(serialize_with = "serialize_pairs", deserialize_with = "deserialize_pairs")]
-    pub problem_starts: BTreeMap<Topic, u64>,
-}
-
-/// JSON has only strings as keys.
-fn serialize_pairs<S: Serializer>(map: &BTreeMap<Topic, u64>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(map)
-}
-
-fn deserialize_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<Topic, u64>, D::Error> {
-    Vec::deserialize(deserializer).map(BTreeMap::from_iter)
 }

@@ -59,6 +59,8 @@ pub struct DuePage {
     /// the pages about changes have reached their limit.
     pub has_other_cause: bool,
     pub needs_person: bool,
+    /// The position of its problem in the list. `None` for a subject's outage.
+    pub problem_index: Option<usize>,
 }
 
 /// Why a page is sent.

@@ -12,6 +12,8 @@ pub const DAY: Duration = Duration::from_hours(24);
 
 /// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
 pub const AWAITS_APPLY: &str = "awaits_apply";
+/// For at most this long after the warden starts, the problems that are normal then are listed only as "starting".
+pub const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// The problem key of settings that only the operator can repair.
 pub const DAMAGED: &str = "damaged";

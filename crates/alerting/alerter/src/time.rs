@@ -48,8 +48,4 @@ impl Moment {
     pub(super) const fn is_before(self, other: Self) -> bool {
         self.boot_ns < other.boot_ns
     }
-
-    pub(super) fn earlier(self, other: Self) -> Self {
-        if other.is_before(self) { other } else { self }
-    }
 }

@@ -3,7 +3,7 @@
 //! Three minutes with a condition and then one without count as two minutes of its wait. So a condition that comes and
 //! goes pages only if it is there most of the time.
 
-use super::conditions::{self, Condition, StepContext};
+use super::conditions::{Condition, StepContext};
 use super::notice::Topic;
 use super::time::Moment;
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ impl ConditionWaits {
 
             // A listed problem that is gone may be back at the next check. The end of any other is certain.
             let has_ended = matches!(wait.end_evidence, EndEvidence::SubjectWorks | EndEvidence::Warden)
-                && conditions::has_problem_ended(context, topic);
+                && context.has_ended(topic);
             wait.remaining < wait.full_wait && !has_ended
         });
         if self.by_topic.is_empty() {

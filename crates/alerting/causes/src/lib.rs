@@ -51,6 +51,16 @@ impl Cause {
         self.row().attention
     }
 
+    /// Whether its problems share one page, whatever their keys are.
+    pub const fn has_one_page(self) -> bool {
+        self.row().has_one_page
+    }
+
+    /// Whether a problem with this cause leaves every subject and the committee working.
+    pub const fn leaves_working(self) -> bool {
+        self.row().leaves_working
+    }
+
     /// The causes that pages have.
     pub fn of_pages() -> impl Iterator<Item = Self> {
         Self::ALL.iter().copied().filter(|cause| cause.page_row().is_some())

@@ -83,11 +83,22 @@ pub(crate) struct Row {
     pub(crate) pages_as_notice: bool,
     pub(crate) reporter: Reporter,
     pub(crate) attention: Option<Attention>,
+    /// Whether its problems share one page, whatever their keys are.
+    pub(crate) has_one_page: bool,
+    /// Whether it leaves every subject and the committee working.
+    pub(crate) leaves_working: bool,
 }
 
 /// It has no page. If it is listed as an error, it pages as [`Cause::Other`].
-pub(crate) const NO_PAGE: Row =
-    Row { kind: None, paging: Paging::Never, pages_as_notice: true, reporter: Reporter::Warden, attention: None };
+pub(crate) const NO_PAGE: Row = Row {
+    kind: None,
+    paging: Paging::Never,
+    pages_as_notice: true,
+    reporter: Reporter::Warden,
+    attention: None,
+    has_one_page: false,
+    leaves_working: false,
+};
 
 pub(crate) const fn pages_as(cause: Cause) -> Row {
     Row { paging: Paging::As(cause), ..NO_PAGE }
@@ -126,12 +137,22 @@ impl Row {
         Self { pages_as_notice: false, ..self }
     }
 
+    pub(crate) const fn one_page(self) -> Self {
+        Self { has_one_page: true, ..self }
+    }
+
+    pub(crate) const fn leaves_working(self) -> Self {
+        Self { leaves_working: true, ..self }
+    }
+
     pub(crate) const fn from(self, reporter: Reporter) -> Self {
         let row = Self { reporter, ..self };
         match reporter {
             Reporter::Warden => row,
-            Reporter::Fleet => row.until(EndEvidence::Warden),
-            Reporter::SubjectCheck(_) | Reporter::K3sCheck(_) => row.until(EndEvidence::Checked).unless_notice(),
+            Reporter::Fleet if matches!(row.paging, Paging::Never) => row,
+            Reporter::Fleet => row.until(EndEvidence::Warden).listed_as("fleet"),
+            Reporter::SubjectCheck(_) => row.until(EndEvidence::Checked).unless_notice(),
+            Reporter::K3sCheck(_) => row.until(EndEvidence::Checked).unless_notice().leaves_working(),
             Reporter::NodeWatch(_) => row.until(EndEvidence::Checked).action(Attention::Needed),
         }
     }

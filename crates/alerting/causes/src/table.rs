@@ -58,15 +58,21 @@ causes! {
     /// A file system that zeta-bft or a persona writes to is full. A notice says what is filling one.
     Disk = "disk_full" => critical(seconds(10)).unless_notice();
     Journal = "journal" => critical(AT_ONCE).until(Warden).listed_as("node");
+    /// A write to the journal does not end.
+    JournalWaits = "journal_waits" => critical(AT_ONCE).until(Warden).listed_as("node");
     /// The journal's file was deleted, moved or replaced while the warden has it open.
     JournalLost = "journal_lost" => critical(seconds(10));
-    Configuration = "config_invalid" => warning(seconds(10)).repeats(Hourly);
+    Configuration = "config_invalid" => warning(seconds(10)).repeats(Hourly).one_page();
     /// The row is for one subject that lacks votes. The node's own page waits longer.
     NoQuorum = "no_quorum" => outage(MAX_DISAGREEMENT);
+    /// The service manager reports on no unit. That takes up to a minute to notice.
+    DbusDown = "dbus_down" => critical(minutes(3));
     /// A new warden needs up to 40 s to find that the executor keeps exiting.
     ExecutorDown = "executor_down" => critical(minutes(2)).calm(minutes(1));
     /// The k3s collector or the evidence service is needed, and does not report.
     CollectorDown = "collector_down" => critical(minutes(2));
+    /// A source of the problem list has missed its deadline.
+    CheckHangs = "check_hangs" => warning(minutes(1));
     /// The node is so slow that the agents' timers keep firing late.
     TooSlow = "too_slow" => warning(minutes(3)).calm(minutes(3)).action(IfItLasts);
     /// It pages under this name in observe mode.
@@ -111,15 +117,19 @@ causes! {
     /// The subject has neither a process nor a probe, so it counts as healthy whatever happens.
     Unchecked = "unchecked" => pages_as(Cause::CheckFails).unless_notice().action(Needed);
     Agent = "agent" => NO_PAGE.action(IfItLasts);
+    /// An agent reports a fault in a subject that a quorum sees up.
+    Dissent = "dissent" => warning(MAX_DISAGREEMENT).until(Warden).action(IfItLasts).listed_as("agent");
     Stopped = "stopped" => NO_PAGE.action(IfUnintended);
     Unknown = "unknown" => NO_PAGE;
     /// The subject is healthy now, but its repair is still in progress or is paused.
     Repair = "repair" => NO_PAGE;
     /// The subject works now, but the page about its outage is still open.
-    Recovering = "recovering" => NO_PAGE.action(IfItLasts);
+    Recovering = "recovering" => NO_PAGE.action(IfItLasts).leaves_working();
+    /// Any other page is open, although its problem is not seen now.
+    OpenPage = "open_page" => NO_PAGE.action(IfItLasts).leaves_working();
     /// A runbook has put back an earlier configuration, which still replaces the installed one.
-    K3sConfigRolledBack = "k3s_config_rolled_back" => warning(AT_ONCE).listed_as("rolled_back");
-    K3sRolledBack = "k3s_rolled_back" => warning(AT_ONCE).listed_as("rolled_back");
+    K3sConfigRolledBack = "k3s_config_rolled_back" => warning(AT_ONCE).listed_as("rolled_back").leaves_working();
+    K3sRolledBack = "k3s_rolled_back" => warning(AT_ONCE).listed_as("rolled_back").leaves_working();
     TooFewVotes = "too_few_votes" => NO_PAGE.action(IfItLasts);
     Budget = "budget" => NO_PAGE.action(IfItLasts);
     /// The repair policy was edited, and the daemons still run with the old one.
@@ -129,16 +139,27 @@ causes! {
     /// A process still runs the version of zeta-bft from before an upgrade.
     OldVersion = "old_version" => NO_PAGE.action(Needed);
     Freeze = "freeze" => NO_PAGE.action(IfItLasts).listed_as("node");
+    MassAccusation = "mass_accusation" =>
+        warning(FREEZE_WAIT).repeats(Hourly).until(Warden).action(IfItLasts).listed_as("node");
     Hold = "hold" => NO_PAGE.action(IfUnintended);
     Paused = "paused" => NO_PAGE.action(IfUnintended);
     PagesUndelivered = "pages_undelivered" => critical(ERROR_WAIT);
     PostsUnstaffed = "posts_unstaffed" =>
-        warning(VENDOR_WAIT).repeats(Hourly).until(Staffed).calm(minutes(1)).listed_as("post");
+        warning(VENDOR_WAIT).repeats(Hourly).until(Staffed).calm(minutes(1)).one_page().listed_as("post");
     /// After even a brief outage, a persona stays with the other vendor for `min_stay`.
-    FewVendors = "few_vendors" => warning(minutes(15)).until(Staffed).listed_as("post");
+    FewVendors = "few_vendors" => warning(minutes(15)).until(Staffed).one_page().listed_as("post");
     Post = "post" => NO_PAGE;
-    /// The fleet's pages have causes of their own.
-    Fleet = "fleet" => NO_PAGE;
+    /// Trouble of the fleet for which this node does not page, or not yet.
+    Fleet = "fleet" => NO_PAGE.from(Fleet);
+    /// The fleet process has stopped reporting. That is listed after 15 s.
+    FleetProcess = "fleet_process" => critical(seconds(45)).from(Fleet);
+    FleetUnreachable = "fleet_unreachable" => critical(AT_ONCE).from(Fleet);
+    FleetBreaker = "fleet_breaker" => critical(AT_ONCE).from(Fleet);
+    FleetSlotStuck = "fleet_slot_stuck" => critical(AT_ONCE).from(Fleet);
+    FleetStale = "fleet_stale" => critical(AT_ONCE).from(Fleet);
+    FleetCredential = "fleet_credential" => warning(AT_ONCE).from(Fleet);
+    FleetEtcdMember = "fleet_etcd_member" => warning(AT_ONCE).repeats(Hourly).from(Fleet);
+    FleetEtcdAlarm = "fleet_etcd_alarm" => critical(AT_ONCE).from(Fleet);
     Starting = "starting" => NO_PAGE.action(NotNeeded);
     /// If `disk_full` or `eviction_near` is due for the same disk, it is listed within this wait.
     DiskLow = "disk_low" => warning(minutes(1)).from(NodeWatch("a disk is nearly full"));
@@ -165,12 +186,8 @@ causes! {
 
     // The rest are never listed under their own names.
     Settings = "settings" => warning(AT_ONCE);
-    JournalWaits = "journal_waits" => critical(AT_ONCE).until(Warden);
-    MassAccusation = "mass_accusation" => warning(FREEZE_WAIT).repeats(Hourly).until(Warden);
     /// Nothing raises it, but a saved page can have it.
-    MutualAccusation = "mutual_accusation" => warning(FREEZE_WAIT).repeats(Hourly).until(Warden);
-    /// An agent keeps reporting a fault in a subject that a quorum sees up.
-    Dissent = "dissent" => warning(MAX_DISAGREEMENT).until(Warden);
+    MutualAccusation = "mutual_accusation" => NO_PAGE;
     /// An enabled unit stays stopped without a hold.
     StillStopped = "still_stopped" => warning(minutes(60)).until(Warden);
 
@@ -202,16 +219,6 @@ causes! {
     /// This and the next wait for `page_after` in `[fleet]`.
     FleetWait = "fleet_wait" => outage(AT_ONCE);
     FleetCertificate = "fleet_certificate" => warning(AT_ONCE).repeats(Hourly).until(SubjectWorks);
-
-    /// The fleet process has stopped reporting.
-    FleetProcess = "fleet_process" => critical(AT_ONCE).from(Fleet);
-    FleetUnreachable = "fleet_unreachable" => critical(AT_ONCE).from(Fleet);
-    FleetBreaker = "fleet_breaker" => critical(AT_ONCE).from(Fleet);
-    FleetSlotStuck = "fleet_slot_stuck" => critical(AT_ONCE).from(Fleet);
-    FleetStale = "fleet_stale" => critical(AT_ONCE).from(Fleet);
-    FleetCredential = "fleet_credential" => warning(AT_ONCE).from(Fleet);
-    FleetEtcdMember = "fleet_etcd_member" => warning(AT_ONCE).repeats(Hourly).from(Fleet);
-    FleetEtcdAlarm = "fleet_etcd_alarm" => critical(AT_ONCE).from(Fleet);
 
     // Messages that are about no problem.
     Test = "test" => NO_PAGE;

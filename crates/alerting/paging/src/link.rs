@@ -1,18 +1,19 @@
 //! The connection between the warden and the pager: one JSON message per line, on a socket of the warden.
 //!
-//! The messages are private to one version. A pager that cannot read them takes the warden for another version's.
+//! An upgrade restarts the pager first, so it must work with the last release's warden. A pager that cannot read the
+//! messages takes the warden for another version's.
 
 use crate::notice::Topic;
 use crate::pager::ack::{AckOrder, AcknowledgedPage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use zeta_bft_alerter::{DiskDependencies, PageState};
+use zeta_bft_alerter::DiskDependencies;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::socket;
@@ -75,9 +76,41 @@ pub enum PagerMessage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PagerReport {
     pub open: BTreeSet<Topic>,
-    pub starts: PageState,
+    starts: GivenStarts,
     pub acknowledged: Vec<AcknowledgedPage>,
     pub undelivered: UndeliveredPages,
+}
+
+/// The start that each open page gave, in Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct GivenStarts {
+    /// By subject.
+    #[serde(rename = "open_outages")]
+    outages: BTreeMap<String, u64>,
+    #[serde(rename = "problem_starts")]
+    others: Vec<(Topic, u64)>,
+}
+
+impl PagerReport {
+    pub fn new(acknowledged: Vec<AcknowledgedPage>, undelivered: UndeliveredPages) -> Self {
+        Self { acknowledged, undelivered, ..Self::default() }
+    }
+
+    /// Adds an open page. `start_ms` is [`Alerter::paged_start_ms`](zeta_bft_alerter::Alerter::paged_start_ms).
+    pub fn add_open_page(&mut self, topic: &Topic, start_ms: Option<u64>) {
+        self.open.insert(topic.clone());
+        match (topic.outage_subject(), start_ms) {
+            (Some(subject), Some(start_ms)) => drop(self.starts.outages.insert(subject.to_owned(), start_ms)),
+            (None, Some(start_ms)) => self.starts.others.push((topic.clone(), start_ms)),
+            (_, None) => {}
+        }
+    }
+
+    /// The open pages that gave a start, each with that start.
+    pub fn dated_pages(&self) -> impl Iterator<Item = (Topic, u64)> {
+        let outage = |topic: &Topic| Some((topic.clone(), *self.starts.outages.get(topic.outage_subject()?)?));
+        self.open.iter().filter_map(outage).chain(self.starts.others.iter().cloned())
+    }
 }
 
 /// The protocol core's facts, and what the warden has built from them.
@@ -86,13 +119,12 @@ pub struct NodeSurvey {
     pub facts: WardenFacts,
     pub downtimes: Downtimes,
     pub overview: NodeOverview,
-    /// Whether the problems outside the core have been collected at least once.
-    pub is_complete: bool,
+    /// The topics whose problems have ended lately, each with its end in Unix milliseconds.
+    #[serde(default)]
+    pub ends: Vec<(Topic, u64)>,
     pub disks: Option<DiskDependencies>,
     /// Why the warden cannot repair anything now, if it cannot.
     pub unavailable_reason: Option<String>,
-    /// The open pages that wait for no further check by the agents before they can be resolved.
-    pub checked: BTreeSet<Topic>,
     /// The models' answers about open pages.
     pub diagnoses: Vec<(Topic, Option<String>)>,
 }

@@ -54,7 +54,10 @@ pub(crate) fn problems(
         // says what to do.
         problems.push(if view_context.has_disk_trouble { Problem { next_step: None, ..problem } } else { problem });
     }
-    if let Some((until, cause)) = state.frozen_until {
+    // A mass accusation has a problem of its own while it lasts.
+    if let Some((until, cause)) = state.frozen_until
+        && !facts.is_mass_accused
+    {
         problems.push(freeze_problem(until.saturating_since(view_context.now), cause));
     }
     let agents: Vec<_> = view.personas.iter().flat_map(|persona| agent_problems(persona, facts, setup)).collect();

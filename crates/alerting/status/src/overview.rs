@@ -106,7 +106,7 @@ impl NodeOverview {
     pub fn without_warnings(mut self, subject: &str) -> Self {
         let is_its_page =
             |problem: &Problem| problem.cause == Cause::Recovering && problem.subject.as_deref() == Some(subject);
-        self.problems.retain(|problem| !is_mere_warning(problem) || is_its_page(problem));
+        self.problems.retain(|problem| !problem.cause.leaves_working() || is_its_page(problem));
         Self::new(self.view, self.problems, self.results)
     }
 
@@ -138,7 +138,9 @@ impl NodeOverview {
     /// Whether the node is degraded, but only by warnings that leave every subject working.
     pub fn has_only_warnings(&self) -> bool {
         let mut degrading = self.problems.iter().filter(|problem| problem.severity > Severity::Notice).peekable();
-        self.view.status == OverallStatus::Degraded && degrading.peek().is_some() && degrading.all(is_mere_warning)
+        self.view.status == OverallStatus::Degraded
+            && degrading.peek().is_some()
+            && degrading.all(|problem| problem.cause.leaves_working())
     }
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
@@ -223,12 +225,6 @@ pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> +
         (!view.isolation, "isolation off: personas share a user, and one could stop another or read its key"),
     ];
     notes.into_iter().filter_map(|(applies, note)| applies.then_some(note))
-}
-
-/// Whether the problem leaves every subject and the committee working.
-fn is_mere_warning(problem: &Problem) -> bool {
-    problem.cause.is_k3s_warning()
-        || matches!(problem.cause, Cause::K3sConfigRolledBack | Cause::K3sRolledBack | Cause::Recovering)
 }
 
 /// One line for all personas that are off on purpose. `None` if `problems` has none.

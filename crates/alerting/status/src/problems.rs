@@ -5,10 +5,10 @@
 //!
 //! # Adding a source of problems
 //!
-//! 1. Write `fn problems(&SurveyedNode) -> Vec<Problem>`. Call it from [`survey`]. If it needs another feature's crate,
-//!    add it instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own
-//!    unprivileged user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait
-//!    for another process.
+//! 1. Write `fn problems(&SurveyedNode) -> Vec<Problem>`, and add it to [`SOURCES`]. If it needs another feature's
+//!    crate, add it instead to the sources that `zeta-bft warden` passes in. The warden calls it every few seconds as its
+//!    own unprivileged user. It may read small files, usually one that a daemon publishes under `/run`. If it hangs,
+//!    that is listed as a problem.
 //! 2. Use a [`Cause`] that fits, or add a row to its table.
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
@@ -26,8 +26,10 @@
 pub mod activity;
 pub mod boots;
 pub mod collectors;
+pub(crate) mod core_facts;
 pub(crate) mod crashes;
 pub mod disk;
+pub(crate) mod ends;
 pub(crate) mod excuses;
 pub mod executor;
 pub mod fleet;
@@ -36,7 +38,7 @@ pub(crate) mod jobs;
 pub mod journal;
 pub(crate) mod node_watch;
 mod overrides;
-mod pages;
+pub(crate) mod pages;
 pub mod posts;
 pub(crate) mod recovering;
 mod rollout;
@@ -47,6 +49,7 @@ pub mod warden;
 mod wire;
 pub mod wrappers;
 
+pub use handling::listed_for_alerter;
 pub(crate) use handling::usual_attention;
 pub use zeta_bft_alerter::rules::AWAITS_APPLY;
 
@@ -55,7 +58,6 @@ use std::sync::Arc;
 use zeta_bft_causes::{Attention, Cause};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
-use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_outages::BadSpells;
 use zeta_bft_outages::OutageSpan;
@@ -66,7 +68,14 @@ pub struct SurveyedNode {
     pub paths: Paths,
     /// The policy that the warden runs with.
     pub policy: Arc<Policy>,
-    pub undelivered: UndeliveredPages,
+}
+
+/// A function that the warden polls for problems. It reads files, so it may block.
+#[derive(Clone, Copy, Debug)]
+pub struct ProblemSource {
+    /// What it checks, in words that follow "the check of".
+    pub name: &'static str,
+    pub check: fn(&SurveyedNode) -> Vec<Problem>,
 }
 
 closed_set!(
@@ -125,6 +134,8 @@ pub struct Problem {
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,
+    /// The cause under which it pages, if that depends on more than its own cause. Set only in the warden.
+    pub pages_as: Option<Cause>,
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
@@ -216,18 +227,15 @@ pub fn sort_by_importance(problems: &mut [Problem]) {
     problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.cause));
 }
 
-/// Collects problems with slow agents, the fleet, disks, rollbacks, page delivery, the rollout and the wrappers.
-/// Reads files, so it may block.
-pub fn survey(node: &SurveyedNode) -> Vec<Problem> {
-    let slowness = slowness::too_slow_problem(&node.paths, &node.policy);
-    slowness
-        .into_iter()
-        .chain(fleet::member_down_problem(node))
-        .chain(disk::problems(node))
-        .chain(overrides::problems(node))
-        .chain(pages::problems(node))
-        .chain(rollout::failed_rollout_problem(node))
-        .chain(wrappers::problems(node))
-        .chain(activity::problems(node))
-        .collect()
-}
+/// The sources that need nothing but the node's files.
+pub const SOURCES: &[ProblemSource] = &[
+    ProblemSource {
+        name: "slow agents",
+        check: |node| Vec::from_iter(slowness::too_slow_problem(&node.paths, &node.policy)),
+    },
+    ProblemSource { name: "the etcd member", check: |node| Vec::from_iter(fleet::member_down_problem(node)) },
+    ProblemSource { name: "k3s's rollbacks", check: overrides::problems },
+    ProblemSource { name: "the rollout", check: |node| Vec::from_iter(rollout::failed_rollout_problem(node)) },
+    ProblemSource { name: "the wrappers' notes", check: wrappers::problems },
+    ProblemSource { name: "the personas' activity", check: activity::problems },
+];

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
@@ -37,6 +38,8 @@ pub struct LocalSetup {
     pub on_systemd: bool,
     pub runbooks: RunbookOverview,
     pub steps: StepNames,
+    /// `page_after` in `[fleet]`. Only the warden knows it.
+    pub(crate) fleet_wait: Duration,
     subjects: BTreeMap<String, UnitAndUser>,
 }
 
@@ -54,6 +57,11 @@ impl LocalSetup {
         Self { runbooks, ..Self::from_policy(policy, ServiceManager::for_paths(paths) == ServiceManager::Systemd) }
     }
 
+    #[must_use]
+    pub fn with_fleet_wait(self, fleet_wait: Duration) -> Self {
+        Self { fleet_wait, ..self }
+    }
+
     pub(crate) fn from_policy(policy: Option<&Policy>, on_systemd: bool) -> Self {
         let describe = |subject: &SubjectPolicy| {
             let has_own_user = on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_));
@@ -66,7 +74,7 @@ impl LocalSetup {
         let subjects = policy.into_iter().flat_map(|policy| &policy.subjects);
         let subjects = subjects.map(|(name, subject)| (name.to_string(), describe(subject))).collect();
         let steps = policy.map(StepNames::new).unwrap_or_default();
-        Self { on_systemd, runbooks: RunbookOverview::default(), steps, subjects }
+        Self { on_systemd, steps, subjects, ..Self::default() }
     }
 
     /// The subject's systemd unit. `None` under `zeta-bft up`, or if the subject is not configured.

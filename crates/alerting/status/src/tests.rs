@@ -3,15 +3,18 @@
 mod listed_receipts;
 mod listed_warnings;
 mod lost_quorum;
+mod paged;
 mod problem_list;
 mod responses;
 mod view;
 
 use super::receipts::Receipts;
 use super::site::LocalSetup;
-use super::tracker::ProblemTracker;
+use super::snapshot::CoreSnapshot;
+use super::tracker::{AgentWarnings, PagerState, ProblemTracker};
 use super::*;
 use crate::problems::{Problem, Severity};
+use std::cell::RefCell;
 use std::time::Duration;
 use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{DuePage, PageTrigger, Topic};
@@ -25,6 +28,7 @@ use zeta_bft_core::protocol::warden::facts::{self, NextAction, RepairObstacle, R
 use zeta_bft_core::protocol::warden::gate::{FleetAlert, FleetCause};
 use zeta_bft_core::wire::decode_envelope;
 use zeta_bft_host::dates::rfc3339_ms;
+use zeta_bft_outages::{ClockReading, OutageLog};
 use zeta_bft_published::warnings::Warning;
 
 fn shown(view: &WardenView) -> v1::QuorumView {
@@ -40,17 +44,48 @@ fn shown_by(view: &WardenView, policy: &Policy, isolation: bool) -> v1::QuorumVi
     )
 }
 
-fn tracked(tracker: &ProblemTracker, view: &WardenView, now: Timestamp, unix_ms: u64) -> NodeOverview {
-    let background =
-        ViewContext { roster: &roster(), policy: &policy(), is_isolated: true, has_disk_trouble: false, now };
-    let view = &zeta_bft_core::fixture::assessed(view, &policy());
-    tracker.overview(view_without_status(view, background, |_| None), view, background, unix_ms)
+/// Builds the list for one moment.
+fn overview(
+    tracker: &ProblemTracker,
+    view: &WardenView,
+    facts: &WardenFacts,
+    log: &OutageLog,
+    now: ClockReading,
+) -> NodeOverview {
+    let context =
+        ViewContext { roster: &roster(), policy: &policy(), is_isolated: true, has_disk_trouble: false, now: now.boot };
+    let state = zeta_bft_core::fixture::assessed(view, &policy());
+    let view = view_without_status(&state, context, |_| None);
+    tracker.overview(&CoreSnapshot::new(now.boot, view, state, facts.clone(), log), context, now.unix_ms)
 }
 
-fn tracker() -> ProblemTracker {
-    let tracker = ProblemTracker::new(LocalSetup::default(), now());
+/// A tracker, with the facts and the log of outages that its snapshots have.
+struct Tracked {
+    tracker: ProblemTracker,
+    facts: RefCell<(WardenFacts, OutageLog)>,
+}
+
+impl std::ops::Deref for Tracked {
+    type Target = ProblemTracker;
+
+    fn deref(&self) -> &ProblemTracker {
+        &self.tracker
+    }
+}
+
+fn tracked(tracker: &Tracked, view: &WardenView, now: Timestamp, unix_ms: u64) -> NodeOverview {
+    let (facts, log) = &*tracker.facts.borrow();
+    overview(tracker, view, facts, log, ClockReading { boot: now, unix_ms })
+}
+
+fn tracker() -> Tracked {
+    tracker_for(LocalSetup::default())
+}
+
+fn tracker_for(setup: LocalSetup) -> Tracked {
+    let tracker = ProblemTracker::new(setup, Default::default(), now());
     tracker.set_surveyed_problems(Vec::new());
-    tracker
+    Tracked { tracker, facts: RefCell::new((WardenFacts::default(), log_of(&WardenFacts::default(), 0))) }
 }
 
 /// A log of outages that has seen `facts` at this Unix time.
@@ -60,9 +95,9 @@ pub(crate) fn log_of(facts: &WardenFacts, unix_ms: u64) -> zeta_bft_outages::Out
     log
 }
 
-fn set_facts(tracker: &ProblemTracker, facts: WardenFacts) {
+fn set_facts(tracker: &Tracked, facts: WardenFacts) {
     let log = log_of(&facts, 9000);
-    tracker.set_facts(facts, &log);
+    tracker.facts.replace((facts, log));
 }
 
 fn kinds(overview: &NodeOverview) -> Vec<Cause> {
@@ -105,6 +140,6 @@ fn facts_with(next: NextAction) -> WardenFacts {
 }
 
 /// Lists the problems of a warden that has finished starting.
-fn after_start(tracker: &ProblemTracker, view: &WardenView) -> NodeOverview {
+fn after_start(tracker: &Tracked, view: &WardenView) -> NodeOverview {
     tracked(tracker, view, now() + tracker::START_LIMIT, 9000)
 }

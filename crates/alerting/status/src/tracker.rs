@@ -1,65 +1,77 @@
-//! Builds the warden's list of problems. It also tracks what one snapshot of the warden's state cannot show: when each
-//! problem was first seen, and whether the node is still starting.
+//! Builds the warden's list of problems. Facts flow one way: from the sources to the list and its
+//! [log](crate::problem_log), and from there to the alerter and every other reader.
+//!
+//! The pager reports only which pages are open, acknowledged or undelivered. Each open page is listed.
 
 use super::ViewContext;
 use super::committee::{self, WardenKnowledge};
 use super::overview::NodeOverview;
+use super::problem_log::{ProblemLog, StoredProblems};
+use super::problems::ends::{self, EndEvidenceFinder};
 use super::problems::node_watch::{self, OpenPage};
-use super::problems::{Problem, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
-use super::results::LastResults;
+use super::problems::{Problem, Severity, core_facts, crashes, excuses, fleet, jobs, pages, recovering};
 use super::site::LocalSetup;
+use super::snapshot::CoreSnapshot;
+use super::warnings::WarningReports;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{DiskDependencies, PageState, Topic};
-use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::evidence::{DownCause, PartOfUnit};
+use zeta_bft_alerter::{DiskDependencies, Topic};
+use zeta_bft_causes::{Cause, MAX_DISAGREEMENT};
+use zeta_bft_core::protocol::evidence::DownCause;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
-use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
-use zeta_bft_core::protocol::view::WardenView;
+use zeta_bft_core::protocol::types::{Timestamp, millis};
 use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth, WardenFacts};
-use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
-use zeta_bft_outages::{Downtimes, OutageSpan};
+use zeta_bft_core::wire::v1::{QuorumView, SubjectView, UndeliveredPages};
+use zeta_bft_outages::OutageSpan;
 use zeta_bft_published::warnings::Warning;
 
-/// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
-pub const START_LIMIT: Duration = Duration::from_secs(20);
+pub use zeta_bft_alerter::rules::START_LIMIT;
+
+/// What the pager has last reported.
+#[derive(Clone, Debug, Default)]
+pub struct PagerState {
+    /// Each open page, with the start that it gave in Unix milliseconds.
+    pub open: BTreeMap<Topic, u64>,
+    /// The notices about acknowledged pages.
+    pub acks: Vec<Problem>,
+    pub undelivered: UndeliveredPages,
+}
+
+/// The warnings on which a quorum of agents agrees, and the reports behind them.
+#[derive(Clone, Debug, Default)]
+pub struct AgentWarnings {
+    pub about_subjects: Vec<Problem>,
+    /// Those about other units and about disks.
+    pub about_node: Vec<(Cause, Warning)>,
+    pub reports: BTreeMap<String, WarningReports>,
+}
 
 /// Keeps the state from which the node's list of current problems is built. Clones share that state.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ProblemTracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Debug, Default)]
 struct TrackerState {
     setup: LocalSetup,
-    /// When the startup period ends at the latest. During that period, problems that are normal at startup are hidden.
-    /// `None` once it is over.
-    starting_until: Option<Timestamp>,
+    started: Timestamp,
+    /// Whether the startup period is over. During it, problems that are normal at startup are hidden.
+    has_started: bool,
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
+    /// Whether a source has yet to give its first answer.
+    lacks_source: bool,
     disks: Option<DiskDependencies>,
-    daily_limits: BTreeMap<String, BudgetSpent>,
-    facts: WardenFacts,
-    warnings: Vec<Problem>,
-    node_warnings: Vec<(Cause, Warning)>,
-    unchecked: Vec<Problem>,
-    unclean_boot: Option<Problem>,
-    acks: Vec<Problem>,
-    /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
-    first_seen_ms: BTreeMap<(Cause, Option<String>, Option<String>), u64>,
-    pages: PageState,
-    downtimes: Downtimes,
-    results: LastResults,
+    /// `None` until they are first read.
+    warnings: Option<AgentWarnings>,
+    pager: PagerState,
+    log: ProblemLog,
 }
 
 impl ProblemTracker {
-    pub fn new(setup: LocalSetup, now: Timestamp) -> Self {
-        Self(Arc::new(Mutex::new(TrackerState {
-            setup,
-            starting_until: Some(now + START_LIMIT),
-            ..TrackerState::default()
-        })))
+    pub fn new(setup: LocalSetup, log: ProblemLog, now: Timestamp) -> Self {
+        Self(Arc::new(Mutex::new(TrackerState { setup, log, started: now, ..TrackerState::default() })))
     }
 
     fn lock_state(&self) -> MutexGuard<'_, TrackerState> {
@@ -71,6 +83,11 @@ impl ProblemTracker {
         self.lock_state().surveyed = Some(problems);
     }
 
+    /// While a source has never answered, no problem counts as over for being unlisted.
+    pub fn set_lacks_source(&self, lacks_source: bool) {
+        self.lock_state().lacks_source = lacks_source;
+    }
+
     pub fn set_disks(&self, disks: DiskDependencies) {
         self.lock_state().disks = Some(disks);
     }
@@ -79,99 +96,181 @@ impl ProblemTracker {
         self.lock_state().disks.clone()
     }
 
-    pub fn has_surveyed(&self) -> bool {
-        self.lock_state().surveyed.is_some()
-    }
-
-    /// Stores which daily repair limits are used up. Per-subject budgets are skipped, because the warden's status view
-    /// already includes them.
-    pub fn set_spent_budgets(&self, spent: impl Iterator<Item = (SubjectName, BudgetSpent)>) {
-        let daily = spent.filter(|(_, spent)| !matches!(spent, BudgetSpent::Subject { .. }));
-        self.lock_state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
-    }
-
-    /// Stores the core's facts, and what the log of outages has made of them.
-    pub fn set_facts(&self, facts: WardenFacts, log: &zeta_bft_outages::OutageLog) {
-        let mut state = self.lock_state();
-        state.facts = facts;
-        state.downtimes = log.downtimes();
-        state.results = LastResults::from_record(log.record());
-    }
-
-    pub fn set_page_state(&self, pages: PageState) {
-        self.lock_state().pages = pages;
-    }
-
-    /// Each subject whose outage has an open page, with the start that its first page gave.
-    pub fn open_outages(&self) -> BTreeMap<String, u64> {
-        self.lock_state().pages.open_outages.clone()
-    }
-
-    /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
-    pub fn set_unchecked_subjects<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [PartOfUnit])>) {
-        self.lock_state().unchecked =
-            subjects.filter_map(|(name, parts)| unchecked::unchecked_problem(name, parts)).collect();
-    }
-
-    /// Stores the problems that the agents' warnings describe.
-    pub fn set_warnings(&self, problems: Vec<Problem>) {
-        self.lock_state().warnings = problems;
-    }
-
-    /// Stores the agents' warnings about other units and about disks.
-    pub fn set_node_warnings(&self, warnings: Vec<(Cause, Warning)>) {
-        self.lock_state().node_warnings = warnings;
-    }
-
-    pub fn set_unclean_boot(&self, problem: Option<Problem>) {
-        self.lock_state().unclean_boot = problem;
-    }
-
-    /// Stores the notices about acknowledged pages.
-    pub fn set_acks(&self, acks: Vec<Problem>) {
-        self.lock_state().acks = acks;
+    pub fn set_warnings(&self, warnings: AgentWarnings) {
+        self.lock_state().warnings = Some(warnings);
     }
 
     pub fn set_runbooks(&self, runbooks: RunbookOverview) {
         self.lock_state().setup.runbooks = runbooks;
     }
 
-    /// Completes `view` with the node's problem list and overall status. `view` must be the result of
-    /// [`super::view_without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of that moment.
-    pub fn overview(
-        &self,
-        view: QuorumView,
-        snapshot: &WardenView,
-        context: ViewContext<'_>,
-        now_ms: u64,
-    ) -> NodeOverview {
+    pub fn set_pager_state(&self, pager: PagerState, now_ms: u64) {
         let mut state = self.lock_state();
-        let outside_problems = state.outside_problems(now_ms);
-        let outage_span = |name: &str| state.outage_span(name);
+        state.log.set_open_pages(&pager.open, now_ms);
+        state.pager = pager;
+    }
+
+    pub fn undelivered(&self) -> UndeliveredPages {
+        self.lock_state().pager.undelivered.clone()
+    }
+
+    /// Each subject whose outage has an open page, with the start that its first page gave.
+    pub fn open_outages(&self) -> BTreeMap<String, u64> {
+        self.lock_state().open_outages()
+    }
+
+    /// The topics whose problems have ended lately, each with its end in Unix milliseconds.
+    pub fn ends(&self) -> BTreeMap<Topic, u64> {
+        self.lock_state().log.ends()
+    }
+
+    pub fn stored_log(&self) -> StoredProblems {
+        self.lock_state().log.to_stored()
+    }
+
+    /// Completes the snapshot's view with the node's problem list and overall status, and brings the log up to date.
+    pub fn overview(&self, core: &CoreSnapshot, context: ViewContext<'_>, now_ms: u64) -> NodeOverview {
+        let mut state = self.lock_state();
+        let mut problems = state.list_problems(core, context, now_ms);
+        state.end_startup_if_due(&problems, context.now);
+        state.log_problems(&mut problems, core, now_ms);
+
+        if !state.has_started {
+            let started_ms = now_ms.saturating_sub(millis(context.now.saturating_since(state.started)));
+            collapse_startup_problems(&mut problems, &core.view, started_ms);
+        }
+        problems.extend(state.log.unlisted_pages().map(ends::open_page_problem));
+        NodeOverview::new(core.view.clone(), problems, core.results.clone())
+    }
+}
+
+impl TrackerState {
+    fn open_outages(&self) -> BTreeMap<String, u64> {
+        let outage = |(topic, start_ms): (&Topic, &u64)| Some((topic.outage_subject()?.to_owned(), *start_ms));
+        self.pager.open.iter().filter_map(outage).collect()
+    }
+
+    /// The problems of all sources. Only some have a start yet.
+    fn list_problems(&self, core: &CoreSnapshot, context: ViewContext<'_>, now_ms: u64) -> Vec<Problem> {
+        let CoreSnapshot { view, facts, downtimes, .. } = core;
+        let open_outages = self.open_outages();
+        let outside_problems = self.outside_problems(core, &open_outages, now_ms);
         let knowledge = WardenKnowledge {
-            facts: &state.facts,
-            setup: &state.setup,
+            facts,
+            setup: &self.setup,
             outside_problems: &outside_problems,
-            outage_span: &outage_span,
+            outage_span: &|name| outage_span(core, name),
             now_ms,
         };
 
-        let mut problems = committee::problems(&view, snapshot, context, knowledge);
+        let mut problems = committee::problems(view, &core.state, context, knowledge);
         problems.extend(outside_problems);
-        problems.extend(view.subjects.iter().filter_map(|subject| state.budget_problem(&view, subject, context)));
-        problems.extend(recovering::problems(
-            &view,
-            &state.pages.open_outages,
-            &state.downtimes,
-            &problems,
-            &state.setup,
-            now_ms,
-        ));
-
-        state.collapse_startup_problems(&mut problems, &view, context.now);
-        let problems = state.add_start_times(problems, now_ms);
-        NodeOverview::new(view, problems, state.results.clone())
+        problems.extend(core_facts::problems(facts, now_ms));
+        problems.extend(view.subjects.iter().filter_map(|subject| budget_problem(core, subject, context)));
+        core_facts::mark_left_stopped(&mut problems, facts, view);
+        problems.extend(recovering::problems(view, &open_outages, downtimes, &problems, &self.setup, now_ms));
+        problems
     }
+
+    /// The problems that the warden's view does not show.
+    fn outside_problems(&self, core: &CoreSnapshot, open_outages: &BTreeMap<String, u64>, now_ms: u64) -> Vec<Problem> {
+        let facts = &core.facts;
+        let to_unix_ms = |at| now_ms.saturating_sub(millis(facts.at.saturating_since(at)));
+        let is_open = |topic: &Topic| self.log.is_open(topic);
+
+        let mut problems = self.surveyed.clone().unwrap_or_default();
+        fleet::add_reported_problems(&mut problems, facts, &self.setup, now_ms);
+        problems.extend(pages::problems(&self.pager.undelivered));
+        problems.extend(crashes::frequent_crash_problems(facts, &self.setup));
+        problems.extend(jobs::problems(facts, is_open, &self.setup, to_unix_ms));
+        problems.extend(excuses::problems(facts, is_open, &self.setup, to_unix_ms));
+        problems.extend(crashes::failed_job_problems(facts, &core.downtimes, &self.setup));
+
+        let about_subjects = self.warnings.iter().flat_map(|warnings| &warnings.about_subjects);
+        problems.extend(about_subjects.chain(&core.problems).chain(&self.pager.acks).cloned());
+        if let Some(warnings) = &self.warnings {
+            let pages: Vec<_> = open_outages.keys().map(|subject| open_page(facts, subject)).collect();
+            problems.extend(node_watch::problems(&warnings.about_node, &problems, &pages));
+        }
+        problems
+    }
+
+    /// Startup ends once no warning or error remains that is normal then, or after [`START_LIMIT`].
+    fn end_startup_if_due(&mut self, problems: &[Problem], now: Timestamp) {
+        let is_pending = |problem: &Problem| problem.is_normal_at_start && problem.severity > Severity::Notice;
+        let is_waiting = self.surveyed.is_none() || problems.iter().any(is_pending);
+        self.has_started |= !is_waiting || now >= self.started + START_LIMIT;
+    }
+
+    /// Gives each problem its start, and ends those that are gone.
+    ///
+    /// A problem about a subject's health or repair starts with that subject's outage. The log dates all others.
+    fn log_problems(&mut self, problems: &mut [Problem], core: &CoreSnapshot, now_ms: u64) {
+        let without_outage = problems.iter_mut().filter_map(|problem| {
+            let Some(OutageSpan { since_ms, earlier_spells, .. }) = problem_outage(core, problem) else {
+                return Some(problem);
+            };
+            problem.since_ms = Some(since_ms);
+            problem.earlier_spells = earlier_spells;
+            None
+        });
+        self.log.date_problems(without_outage, now_ms);
+
+        for dissent in problems.iter_mut().filter(|problem| problem.cause == Cause::Dissent) {
+            let age = Duration::from_millis(now_ms.saturating_sub(dissent.since_ms.unwrap_or(now_ms)));
+            if age >= MAX_DISAGREEMENT {
+                dissent.severity = Severity::Warning;
+            }
+        }
+
+        let is_list_complete = self.has_started && self.surveyed.is_some() && !self.lacks_source;
+        let reports = self.warnings.as_ref().map(|warnings| &warnings.reports);
+        let finder =
+            EndEvidenceFinder { facts: &core.facts, view: &core.view, listed: problems, is_list_complete, reports };
+        self.log.end_unlisted(is_list_complete, |topic| finder.has_ended(topic), now_ms);
+    }
+}
+
+fn outage_span(core: &CoreSnapshot, name: &str) -> Option<OutageSpan> {
+    core.downtimes.get(name)?.span
+}
+
+/// The outage that `problem` is about: its subject's, or that of the unit of an agent that cannot vote.
+fn problem_outage(core: &CoreSnapshot, problem: &Problem) -> Option<OutageSpan> {
+    if problem.cause == Cause::Agent {
+        // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
+        let unit = core.facts.subject(&format!("{}/agent", problem.key.as_ref()?))?;
+        let span = outage_span(core, unit.name.as_str()).filter(|_| unit.health != SubjectHealth::Unseen)?;
+        return Some(OutageSpan::unbroken(span.since_ms));
+    }
+
+    if !problem.cause.is_health_or_repair() || problem.cause == Cause::Stopped {
+        return None;
+    }
+    outage_span(core, problem.subject.as_deref()?)
+}
+
+/// Describes the open page about `subject`, with the required unit whose failure keeps it down, if any.
+fn open_page<'a>(facts: &'a WardenFacts, subject: &'a str) -> OpenPage<'a> {
+    let failed_unit = match facts.subject(subject).map(|facts| &facts.next_action) {
+        Some(NextAction::NoRepair(RepairObstacle::LeftDown { cause: Some(DownCause::FailureOf(unit)), .. })) => {
+            Some(unit)
+        }
+        _ => None,
+    };
+    OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
+}
+
+/// The warning that the subject's own repair budget, or a daily limit, is used up.
+fn budget_problem(core: &CoreSnapshot, subject: &SubjectView, context: ViewContext<'_>) -> Option<Problem> {
+    // The response to k3s's fault says what is in the way of its restart.
+    let plan = core.facts.subject(&subject.name).and_then(|facts| facts.planned_repair.as_ref());
+    if matches!(plan, Some(PlannedRepair::Blocked(_))) {
+        return None;
+    }
+
+    let spent = spent_budget(subject, context).or_else(|| core.daily_limits.get(&subject.name).copied())?;
+    committee::budget_problem(&core.view, subject, spent)
 }
 
 /// The subject's own repair budget, if none of it is left.
@@ -183,129 +282,20 @@ fn spent_budget(subject: &SubjectView, context: ViewContext<'_>) -> Option<Budge
     Some(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill })
 }
 
-impl TrackerState {
-    /// The problems that the warden's view does not show.
-    fn outside_problems(&self, now_ms: u64) -> Vec<Problem> {
-        let to_unix_ms = |at| now_ms.saturating_sub(self.facts.at.saturating_since(at).as_millis() as u64);
+/// Replaces the problems that are normal while the warden starts with one "starting" problem. One that may page stays if
+/// it began before this warden did, at `started_ms`.
+fn collapse_startup_problems(problems: &mut Vec<Problem>, view: &QuorumView, started_ms: u64) {
+    let is_inherited =
+        |problem: &Problem| problem.page_cause().is_some() && problem.since_ms.is_some_and(|ms| ms + 1000 < started_ms);
+    problems.retain(|problem| !problem.is_normal_at_start || is_inherited(problem));
 
-        let surveyed = self.surveyed.as_deref().unwrap_or_default();
-        let mut problems = surveyed.to_vec();
-        problems.extend(fleet::reported_problems(&self.facts, surveyed, self.setup.on_systemd));
-        problems.extend(crashes::frequent_crash_problems(&self.facts, &self.setup));
-        problems.extend(jobs::problems(&self.facts, &self.pages.problem_starts, &self.setup, to_unix_ms));
-        problems.extend(excuses::problems(&self.facts, &self.pages.problem_starts, &self.setup, to_unix_ms));
-        problems.extend(crashes::failed_job_problems(&self.facts, &self.downtimes, &self.setup));
-        problems
-            .extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).chain(&self.acks).cloned());
-
-        let pages: Vec<_> = self.pages.open_outages.keys().map(|subject| self.open_page(subject)).collect();
-        problems.extend(node_watch::problems(&self.node_warnings, &problems, &pages));
-        problems
-    }
-
-    /// Describes the open page about `subject`, with the required unit whose failure keeps it down, if any.
-    fn open_page<'a>(&'a self, subject: &'a str) -> OpenPage<'a> {
-        let failed_unit = match self.facts.subject(subject).map(|facts| &facts.next_action) {
-            Some(NextAction::NoRepair(RepairObstacle::LeftDown {
-                cause: Some(DownCause::FailureOf(unit)), ..
-            })) => Some(unit),
-            _ => None,
-        };
-        OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
-    }
-
-    /// The warning that the subject's own repair budget, or a daily limit, is used up.
-    fn budget_problem(&self, view: &QuorumView, subject: &SubjectView, context: ViewContext<'_>) -> Option<Problem> {
-        // The response to k3s's fault says what is in the way of its restart.
-        let plan = self.facts.subject(&subject.name).and_then(|facts| facts.planned_repair.as_ref());
-        if matches!(plan, Some(PlannedRepair::Blocked(_))) {
-            return None;
-        }
-
-        let spent = spent_budget(subject, context).or_else(|| self.daily_limits.get(&subject.name).copied())?;
-        committee::budget_problem(view, subject, spent)
-    }
-
-    /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
-    /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
-    fn collapse_startup_problems(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
-        let is_pending = |problem: &Problem| problem.is_normal_at_start && problem.severity > Severity::Notice;
-        let is_waiting = self.surveyed.is_none() || problems.iter().any(is_pending);
-        let is_within_limit = self.starting_until.is_some_and(|until| now < until);
-        if !is_waiting || !is_within_limit {
-            self.starting_until = None;
-            return;
-        }
-
-        problems.retain(|problem| !problem.is_normal_at_start);
-        let missing = view.personas.iter().filter(|agent| !agent.live);
-        let missing: Vec<_> = missing.map(|agent| agent.persona.as_str()).collect();
-        let text = match &missing[..] {
-            [] => "the warden has just started and is collecting reports".to_owned(),
-            names => format!("the warden has just started and is waiting for the agents of {}", names.join(", ")),
-        };
-        problems.push(Problem::new(Cause::Starting, Severity::Warning, text, "Wait a few seconds."));
-    }
-
-    /// Gives each problem its earliest known start, and remembers when each was first seen.
-    ///
-    /// A problem about a subject's health or repair starts with that subject's outage. Any other starts at the earliest
-    /// of its own start, its first sighting, and the start that the alerter knows.
-    fn add_start_times(&mut self, problems: Vec<Problem>, now_ms: u64) -> Vec<Problem> {
-        let previously_seen = std::mem::take(&mut self.first_seen_ms);
-        let topics: Vec<_> =
-            problems.iter().map(|problem| problem.to_listed_problem().map(|listed| listed.topic)).collect();
-
-        let add_start = |(problem, topic): (Problem, &Option<Topic>)| {
-            // A persona without a good tick that is then found failing keeps its start.
-            let kind = if problem.cause == Cause::NoGoodTick { Cause::Failing } else { problem.cause };
-            let key = (kind, problem.subject.clone(), problem.key.clone());
-            let first_seen = previously_seen.get(&key).copied().unwrap_or(now_ms);
-            self.first_seen_ms.insert(key, first_seen);
-
-            let subject = if problem.cause.is_health_or_repair() { problem.subject.as_deref() } else { None };
-            if let Some(OutageSpan { since_ms, earlier_spells: earlier, .. }) =
-                subject.filter(|_| problem.cause != Cause::Stopped).and_then(|name| self.outage_span(name))
-            {
-                return Problem { since_ms: Some(since_ms), earlier_spells: earlier, ..problem };
-            }
-
-            // Problems that share a page may have begun at different times.
-            let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
-            let alerter_start = match topic {
-                Some(topic) if has_own_page => self.pages.problem_starts.get(topic),
-                _ => None,
-            };
-            let stop_start = || subject.and_then(|name| self.stop_start(name));
-            let start = alerter_start.copied().or_else(|| self.agent_outage_start(&problem)).or_else(stop_start);
-            Problem { is_start_known: problem.since_ms.is_some(), ..problem }
-                .with_start(Some(first_seen))
-                .with_start(start)
-        };
-        problems.into_iter().zip(&topics).map(add_start).collect()
-    }
-
-    /// When the unit of an agent that cannot vote was stopped or went down.
-    fn agent_outage_start(&self, problem: &Problem) -> Option<u64> {
-        if problem.cause != Cause::Agent {
-            return None;
-        }
-
-        let persona = problem.key.as_ref()?;
-        // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
-        let unit =
-            self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != SubjectHealth::Unseen)?;
-        let name = unit.name.as_str();
-        self.outage_span(name).map(|span| span.since_ms).or_else(|| self.stop_start(name))
-    }
-
-    fn outage_span(&self, name: &str) -> Option<OutageSpan> {
-        self.downtimes.get(name)?.span
-    }
-
-    /// Since when the subject has been stopped by the operator. That is no outage, but can page.
-    fn stop_start(&self, name: &str) -> Option<u64> {
-        let topic = Topic { subject: Some(name.to_owned()), ..Topic::for_node(Cause::StillStopped) };
-        self.pages.problem_starts.get(&topic).copied()
-    }
+    let missing = view.personas.iter().filter(|agent| !agent.live);
+    let missing: Vec<_> = missing.map(|agent| agent.persona.as_str()).collect();
+    let text = match &missing[..] {
+        [] => "the warden has just started and is collecting reports".to_owned(),
+        names => format!("the warden has just started and is waiting for the agents of {}", names.join(", ")),
+    };
+    problems.push(
+        Problem::new(Cause::Starting, Severity::Warning, text, "Wait a few seconds.").with_start(Some(started_ms)),
+    );
 }

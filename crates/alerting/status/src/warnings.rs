@@ -55,7 +55,7 @@ pub fn warning_problem(warning: &Warning, cause: Cause, subject: &SubjectName) -
 }
 
 /// All agents' warnings about one subject, or about the rest of the node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WarningReports {
     files: Vec<(VendorId, PublishedWarnings)>,
     /// How many vendors must agree.

@@ -22,7 +22,7 @@ use zeta_bft_paging::pager::heartbeat::{self, HeartbeatSchedule};
 use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool, ack};
 use zeta_bft_paging::settings::PageRoutes;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::{Problem, listed_for_alerter};
 
 /// How often the configuration is read between pages, so that a new heartbeat or digest starts.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
@@ -212,8 +212,8 @@ impl EventLoop {
 
         let mut survey = NodeSurvey::default();
         self.add_own_problems(&mut survey.overview.problems);
-        let listed = survey.overview.problems.iter().filter_map(Problem::to_listed_problem);
-        let notices = listed.flat_map(|listed| self.alerter.step_alone(now(), listed)).collect();
+        let listed = listed_for_alerter(&survey.overview.problems);
+        let notices = listed.into_iter().flat_map(|listed| self.alerter.step_alone(now(), listed)).collect();
         self.dispatch(notices, &survey).await;
     }
 
@@ -237,7 +237,7 @@ impl EventLoop {
         for notice in notices {
             match notice {
                 alerter::Notice::Page(page) => {
-                    let text = PageText::from_due_page(&page, &survey.overview, &survey.facts, now.unix_ms);
+                    let text = PageText::from_due_page(&page, &survey.overview, now.unix_ms);
                     if self.is_warden_heard() {
                         let topic = page.topic.clone();
                         self.tell_warden(PagerMessage::Paged {
@@ -279,8 +279,7 @@ impl EventLoop {
             Order::TestPage => test_page::test_pages,
             Order::TestDigest => test_page::test_digests,
             Order::Ack(order) => {
-                let listed: Vec<_> =
-                    self.survey.overview.problems.iter().filter_map(Problem::to_listed_problem).collect();
+                let listed = listed_for_alerter(&self.survey.overview.problems);
                 let headlines = order.apply(&mut self.sent, &listed, clock::unix_ms());
                 self.report();
                 let result = headlines.map(|headlines| OrderResult { headlines, ..OrderResult::default() });
@@ -392,12 +391,11 @@ impl EventLoop {
             undelivered.destinations.extend(self.heartbeat.backlog());
         }
 
-        self.tell_warden(PagerMessage::Report(PagerReport {
-            open: self.sent.open_topics().cloned().collect(),
-            starts: self.alerter.page_state(),
-            acknowledged: ack::acknowledged_pages(&self.sent, clock::unix_ms()),
-            undelivered,
-        }));
+        let mut report = PagerReport::new(ack::acknowledged_pages(&self.sent, clock::unix_ms()), undelivered);
+        for topic in self.sent.open_topics() {
+            report.add_open_page(topic, self.alerter.paged_start_ms(topic));
+        }
+        self.tell_warden(PagerMessage::Report(report));
     }
 
     /// Hands a changed spool to its writer.

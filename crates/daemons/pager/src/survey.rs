@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::{AlerterSettings, ErrorDigest, NodeFacts};
-use zeta_bft_causes::Cause;
 use zeta_bft_config::pager::PagerSettings;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_paging::link::NodeSurvey;
 use zeta_bft_paging::pager::SentAlerts;
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::listed_for_alerter;
 use zeta_bft_status::site::is_declared_stopped;
 
 /// How long systemd may need to start all units on a slow machine.
@@ -40,14 +39,10 @@ pub(crate) fn node_facts(
     sent: &SentAlerts,
     error_lines: BTreeMap<String, ErrorDigest>,
 ) -> NodeFacts {
-    let problems = &survey.overview.problems;
-    let is_starting = problems.iter().any(|problem| problem.cause == Cause::Starting && problem.subject.is_none());
-
     NodeFacts {
-        listed_problems: problems.iter().filter_map(Problem::to_listed_problem).collect(),
-        is_starting: is_starting || !survey.is_complete,
+        listed_problems: listed_for_alerter(&survey.overview.problems),
+        ends: survey.ends.iter().cloned().collect(),
         turned_off_personas: turned_off_personas(survey).map(str::to_owned).collect(),
-        unchecked_warnings: sent.open_topics().filter(|topic| !survey.checked.contains(topic)).cloned().collect(),
         error_lines,
         diagnoses: sent.diagnosis_digests(),
         disks: survey.disks.clone(),

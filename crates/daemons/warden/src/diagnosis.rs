@@ -33,8 +33,7 @@ pub(super) fn start_coordinator(
     let fetch_overview = move || {
         let committee = committee.clone();
         let mailbox = mailbox.clone();
-        let tracker = mailbox.tracker.clone();
-        async move { mailbox.look(move |snapshot| committee.overview(snapshot, &tracker, None)).await.ok() }
+        async move { Some(committee.overview(&mailbox.snapshot().await.ok()?, &mailbox.tracker, None)) }
     };
     tasks.spawn(
         DiagnosisCoordinator { paths: settings.paths.clone(), settings: diagnosis, answers: pager.diagnoses, inputs }

@@ -4,7 +4,7 @@
 //! [`WardenInput::Synced`]. Slow work (reading a unit, repairing) runs in separate tasks, and its result
 //! returns as an input.
 
-use super::forecasts::K3sForecasts;
+use super::forecasts::Forecasts;
 use super::inspect_socket::Committee;
 use super::journal_thread::{JournalThread, PendingRecord};
 use super::mailbox::{EngineCall, Inbox, STATEMENT_QUEUE_CAPACITY, WardenSnapshot};
@@ -12,18 +12,17 @@ use super::outages::OutageKeeper;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
-use crate::pager_link::Pager;
+use crate::observer::EngineSnapshot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_outcome_unknown};
-use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::statement::{JournalHead, StateName};
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
@@ -32,17 +31,16 @@ use zeta_bft_core::protocol::warden::{
     ActionError, ActionPermit, Attempt, ReplyTo, Warden, WardenAnswer, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
-use zeta_bft_core::wire::v1::HistoryEntry;
+use zeta_bft_core::wire::v1::{ActionView, HistoryEntry};
 use zeta_bft_host::clock;
-use zeta_bft_host::service_manager::{notify, set_status};
+use zeta_bft_host::service_manager::notify;
 use zeta_bft_net::grpc::refusals::RefusedProcesses;
 use zeta_bft_net::http::DaemonHealth;
 use zeta_bft_outages::ClockReading;
-use zeta_bft_paging::link::NodeSurvey;
 use zeta_bft_status as inspect;
-use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
+use zeta_bft_status::snapshot::CoreSnapshot;
 use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_untrusted::mask::mask_lines;
@@ -54,7 +52,7 @@ const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// How many times the engine sleeps for [`MIN_SLEEP`] before it treats a challenge as unanswered. Each sleep lets the
 /// socket tasks run, so that they can deliver an answer that has already arrived.
 const DELIVERY_TURNS: u32 = 5;
-/// Minimum time between two updates of the gauges.
+/// Minimum time between two snapshots for the observer.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often gauges and `Watch` streams are refreshed when no input arrives. They can change without input, as when a
 /// heartbeat becomes overdue.
@@ -68,7 +66,8 @@ const EPISODE_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct EngineParts<B> {
     pub(super) committee: Committee,
     pub(super) backend: Arc<B>,
-    pub(super) pager: Pager,
+    /// Where the observer reads the engine's state.
+    pub(super) snapshots: watch::Sender<Option<Arc<EngineSnapshot>>>,
     /// `None` if the journal is damaged; nothing is written then.
     pub(super) journal: Option<JournalThread>,
     /// Bytes that may still be written before the warden restarts to compact the journal.
@@ -83,7 +82,7 @@ pub(super) struct EngineParts<B> {
     /// evidence of a hang.
     pub(super) refused_processes: RefusedProcesses,
     pub(super) tracker: ProblemTracker,
-    pub(super) forecasts: K3sForecasts,
+    pub(super) forecasts: watch::Receiver<Forecasts>,
     pub(super) outages: OutageKeeper,
 }
 
@@ -108,8 +107,7 @@ pub(super) struct Engine<B> {
     is_boot_record_synced: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     subjects_with_unit_state: BTreeSet<SubjectName>,
-    is_executor_down: bool,
-    /// When the gauges, the status line and the pager were last updated.
+    /// When the observer last got a snapshot.
     status_published_at: Timestamp,
     /// When the core last got an input.
     stepped_at: Timestamp,
@@ -138,7 +136,6 @@ impl<B: Backend> Engine<B> {
             runbook_event: None,
             is_boot_record_synced: false,
             subjects_with_unit_state: BTreeSet::new(),
-            is_executor_down: false,
             status_published_at: Timestamp::ZERO,
             stepped_at: clock::now(),
             stepped_ms: clock::unix_ms(),
@@ -194,6 +191,10 @@ impl<B: Backend> Engine<B> {
                     Some(WardenInput::Submissions(submissions))
                 }
                 Some(call) = inbox.calls.recv() => self.handle_call(call),
+                Ok(()) = self.parts.forecasts.changed() => {
+                    self.status_published_at = Timestamp::ZERO;
+                    None
+                }
                 () = tokio::time::sleep(sleep_time) => {
                     self.has_changed = true;
                     Some(WardenInput::Timer)
@@ -231,7 +232,7 @@ impl<B: Backend> Engine<B> {
     /// Passes each subject's health to the log of outages. This runs after every change, because an outage can be over
     /// before the next update of the status.
     fn record_health(&mut self) -> facts::WardenFacts {
-        let facts = self.core.facts_with_forecasts(self.parts.forecasts.latest());
+        let facts = self.core.facts_with_forecasts(&self.parts.forecasts.borrow());
         self.parts.outages.log.observe(ClockReading { boot: self.stepped_at, unix_ms: self.stepped_ms }, &facts);
         facts
     }
@@ -454,7 +455,7 @@ impl<B: Backend> Engine<B> {
         });
     }
 
-    /// Passes an event from the core to the metrics, the problem list, the timelines and the log.
+    /// Passes an event from the core to the metrics, the timelines and the log.
     fn on_event(&mut self, event: &WardenEvent) {
         // For a runbook, only update the repair metric, because its receipt has already been logged and added to the
         // timeline. An undo does not count as a repair.
@@ -532,8 +533,6 @@ impl<B: Backend> Engine<B> {
                 return Some(input);
             }
             EngineCall::Query(query) => {
-                let facts = self.record_health();
-                self.parts.tracker.set_facts(facts, &self.parts.outages.log);
                 let now = clock::now();
                 query(&WardenSnapshot {
                     view: self.core.view(now),
@@ -543,6 +542,7 @@ impl<B: Backend> Engine<B> {
                     timelines: &self.timelines,
                 });
             }
+            EngineCall::Snapshot(query) => query(&mut || self.snapshot_with_receipts()),
             EngineCall::Core(call) => {
                 call(&self.core);
                 self.has_changed = true;
@@ -560,22 +560,31 @@ impl<B: Backend> Engine<B> {
         None
     }
 
-    /// Updates the problem tracker from the core, and builds the node's status view and problem list.
-    fn build_overview(&self, facts: &facts::WardenFacts) -> NodeOverview {
+    /// What the problem list needs of this moment. `last_action` finds a subject's newest repair.
+    fn snapshot(
+        &self,
+        facts: facts::WardenFacts,
+        last_action: impl Fn(&SubjectName) -> Option<ActionView>,
+    ) -> CoreSnapshot {
         let now = clock::now();
-        let EngineParts { committee, tracker, .. } = &self.parts;
-        tracker.set_spent_budgets(self.core.spent_budgets());
-        tracker.set_unchecked_subjects(self.core.unchecked_subjects());
-        tracker.set_facts(facts.clone(), &self.parts.outages.log);
-
-        let context = committee.view_context(now);
-        let snapshot = self.core.view(now);
-        let view = inspect::view_without_status(&snapshot, context, |_| None);
-        tracker.overview(view, &snapshot, context, clock::unix_ms())
+        let state = self.core.view(now);
+        let view = inspect::view_without_status(&state, self.parts.committee.view_context(now), last_action);
+        CoreSnapshot::new(now, view, state, facts, &self.parts.outages.log).with_details_of(&self.core)
     }
 
-    /// Passes the problem list to the metrics, the record of outages, the unit's status line and the pager. It does so
-    /// only after a change, and at most once per [`GAUGE_INTERVAL`]. Also tells the core when the executor is back.
+    /// A snapshot for a query, which also shows the newest receipts that are on disk.
+    fn snapshot_with_receipts(&mut self) -> CoreSnapshot {
+        let facts = self.record_health();
+        let receipts = &self.parts.receipts;
+        let durable = self.parts.synced_head.seq;
+
+        let mut snapshot = self.snapshot(facts, |subject| inspect::receipts::last_action(receipts, durable, subject));
+        snapshot.results.newest_runbook_receipt = inspect::receipts::newest_runbook_receipt_seq(receipts, durable);
+        snapshot
+    }
+
+    /// Passes a snapshot to the observer, and has the record of outages written. It does so only after a change, and at
+    /// most once per [`GAUGE_INTERVAL`].
     fn publish_status(&mut self) {
         let now = clock::now();
         let is_unchanged = self.notified_at < self.status_published_at;
@@ -588,31 +597,12 @@ impl<B: Backend> Engine<B> {
         if self.is_boot_record_synced {
             self.update_readiness();
         }
-        let facts = self.parts.forecasts.reload_and_build_facts(&self.core, &self.parts.committee.roster);
-        self.parts.outages.log.observe(ClockReading { boot: self.stepped_at, unix_ms: self.stepped_ms }, &facts);
-        let downtimes = self.parts.outages.log.downtimes();
-        let overview = self.build_overview(&facts);
-        self.parts.metrics.set_overview(&overview);
+        let facts = self.record_health();
         self.parts.outages.publish(&self.parts.tracker, &self.parts.metrics);
-        set_status(|| overview.status_line(facts.journal_fault.is_some()));
 
-        let is_down = overview.problems.iter().any(|problem| problem.cause == Cause::ExecutorDown);
-        let was_down = std::mem::replace(&mut self.is_executor_down, is_down);
-        if was_down && !is_down {
-            self.report_resume_from_suspend();
-            self.step(WardenInput::ExecutorReturned);
-        }
-
-        let tracker = &self.parts.tracker;
-        self.parts.pager.offer_survey(NodeSurvey {
-            facts,
-            downtimes,
-            overview,
-            is_complete: tracker.has_surveyed(),
-            disks: tracker.disks(),
-            unavailable_reason: self.core.unavailable_reason().map(str::to_owned),
-            ..NodeSurvey::default()
-        });
+        let core = self.snapshot(facts, |_| None);
+        let unavailable_reason = self.core.unavailable_reason();
+        self.parts.snapshots.send_replace(Some(Arc::new(EngineSnapshot { core, unavailable_reason })));
     }
 }
 

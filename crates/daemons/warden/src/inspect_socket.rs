@@ -24,6 +24,7 @@ use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
 use zeta_bft_published::own_text::{OwnTextReaders, TextReader};
 use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::snapshot::CoreSnapshot;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::{self as inspect, ViewContext, receipts};
 
@@ -78,18 +79,11 @@ impl Committee {
     /// Builds the status view and the problem list, for the whole node or for one `subject`.
     pub(super) fn overview(
         &self,
-        snapshot: &WardenSnapshot<'_>,
+        core: &CoreSnapshot,
         tracker: &ProblemTracker,
         subject: Option<&SubjectName>,
     ) -> NodeOverview {
-        let mut overview = tracker.overview(
-            self.view_without_status(snapshot),
-            &snapshot.view,
-            self.view_context(snapshot.now),
-            clock::unix_ms(),
-        );
-        overview.results.newest_runbook_receipt =
-            receipts::newest_runbook_receipt_seq(snapshot.receipts, snapshot.durable);
+        let mut overview = tracker.overview(core, self.view_context(core.now), clock::unix_ms());
         // When the query is about one subject, leave out node warnings such as a full disk or a failing pod, so that
         // they do not make the answer "degraded".
         if let Some(subject) = subject {
@@ -215,9 +209,8 @@ impl InspectSocket {
 impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
-        let tracker = self.mailbox.tracker.clone();
         let overview =
-            self.query(move |committee, snapshot| committee.overview(snapshot, &tracker, subject.as_ref())).await?;
+            self.committee.overview(&self.mailbox.snapshot().await?, &self.mailbox.tracker, subject.as_ref());
         Ok(Response::new(self.view_encoder(&request)(overview)))
     }
 
@@ -320,11 +313,8 @@ async fn stream_views(
     let mut changes = mailbox.news();
     let mut last_sent = None;
     loop {
-        let committee = Arc::clone(&committee);
-        let tracker = mailbox.tracker.clone();
-        let wanted = subject.clone();
-        let queried = mailbox.look(move |snapshot| committee.overview(snapshot, &tracker, wanted.as_ref()));
-        let Some(Ok(overview)) = query_unless_closed(&views, queried).await else { return };
+        let Some(Ok(core)) = query_unless_closed(&views, mailbox.snapshot()).await else { return };
+        let overview = committee.overview(&core, &mailbox.tracker, subject.as_ref());
 
         // Ages grow all the time, so they do not count as a change.
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.cause).collect();

@@ -13,7 +13,9 @@
 //! ```text
 //! agents, wrappers ─▶ agents_socket ──┐
 //! root ─────────────▶ operator_socket ┼▶ mailbox ─▶ engine ─▶ journal_thread ─▶ disk
-//! any user ─────────▶ inspect_socket ─┘               └─────▶ backend (systemd)
+//! any user ─────────▶ inspect_socket ─┘               ├─────▶ backend (systemd)
+//!                                                     └─────▶ observer ─▶ pager_link, metrics
+//!                                          sources ─▶ survey ───▲
 //! ```
 
 pub mod agents_socket;
@@ -28,6 +30,7 @@ pub mod journal_thread;
 mod lookups;
 pub mod mailbox;
 pub mod metrics;
+mod observer;
 mod open_journal;
 pub mod operator_socket;
 mod outages;
@@ -35,11 +38,11 @@ mod page_socket;
 mod pager_link;
 mod runbooks;
 pub mod settings;
+mod sources;
 pub mod subscribers;
 pub mod succession;
 mod survey;
 pub mod timeline;
-mod warnings;
 
 pub use open_journal::OpenJournal;
 
@@ -75,9 +78,11 @@ use zeta_bft_net::grpc::limits::unit_uids;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixServer, refused_processes, serve};
 use zeta_bft_net::http::{self, DaemonHealth, HttpError};
 use zeta_bft_published::own_text::{OwnTextReaders, TextReader};
+use zeta_bft_status::problems::SurveyedNode;
 use zeta_bft_status::receipts::{self, Receipts};
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::step_names::StepNames;
+use zeta_bft_status::tracker::ProblemTracker;
 
 /// After writing this many bytes, the warden restarts to compact its journal. This keeps the file well below the
 /// largest size that the warden can open.
@@ -138,8 +143,10 @@ pub async fn run<B: Backend>(
     let health = DaemonHealth::starting();
     let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
 
-    let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
-    let tracker = mailbox.tracker.clone();
+    let fleet_wait = fleet.as_ref().map(|fleet| fleet.page_after).unwrap_or_default();
+    let setup = LocalSetup::read(paths, Some(policy)).with_fleet_wait(fleet_wait);
+    let tracker = ProblemTracker::new(setup, observer::load_log(paths, read_boot_id()?), clock::now());
+    let (mailbox, inbox) = Mailbox::open(tracker.clone());
     let (pager, outbox) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
@@ -169,11 +176,19 @@ pub async fn run<B: Backend>(
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
     let is_executor_failing = watch::Sender::new(false);
-    let own_state =
-        survey::JournalAndExecutorState { journal_file, is_executor_failing: is_executor_failing.subscribe() };
+    let sources = sources::all_sources(sources::SourceParts {
+        settings: Arc::clone(&settings),
+        roster: Arc::clone(&roster),
+        tracker: tracker.clone(),
+        metrics: metrics.clone(),
+        pager: pager.clone(),
+        to_core: returns.0.clone(),
+        journal_file,
+        is_executor_failing: is_executor_failing.subscribe(),
+    });
+    let node = SurveyedNode { paths: paths.clone(), policy: Arc::clone(policy) };
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
-    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), mailbox.clone(), metrics.clone(), own_state));
-    monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
+    monitors.spawn(survey::run(node, sources, tracker.clone()));
     monitors.spawn(runbooks::keep_status_published(Arc::clone(&settings), mailbox.clone()));
 
     let receipts = recent_receipts(&open.recovered);
@@ -193,10 +208,23 @@ pub async fn run<B: Backend>(
     };
     let paging = tokio::spawn(link.run(pager_socket, wait_for_stop(stop.subscribe())));
 
+    let snapshots = watch::Sender::default();
+    let (forecasts, latest_forecasts) = watch::channel(Default::default());
+    let observer = observer::Observer {
+        paths: paths.clone(),
+        committee: committee.clone(),
+        tracker: tracker.clone(),
+        metrics: metrics.clone(),
+        pager,
+        snapshots: snapshots.subscribe(),
+        forecasts,
+    };
+    monitors.spawn(observer.run());
+
     let parts = EngineParts {
         committee,
         backend,
-        pager,
+        snapshots,
         journal,
         bytes_until_compaction: RESTART_AFTER_BYTES,
         receipts,
@@ -205,7 +233,7 @@ pub async fn run<B: Backend>(
         health: health.clone(),
         task_results: returns,
         refused_processes: refused_processes(&agents),
-        forecasts: forecasts::K3sForecasts::new(settings.paths.clone()),
+        forecasts: latest_forecasts,
         tracker,
         outages,
     };
@@ -348,14 +376,18 @@ fn serve_sockets<B: Backend>(
     };
 
     let operator = OperatorSocket::new(operators, Arc::clone(policy), mailbox.clone()).routes();
-    let operator = page_socket::add_service(operator, pager, Some(operators));
+    let operator = page_socket::add_service(operator, pager, &mailbox.tracker, Some(operators));
     let operator = runbooks::add_service(operator, mailbox, runbooks::AllowedCallers::Operator(operators));
     let operator = diagnosis::add_service(operator, coordinator, runbooks::AllowedCallers::Operator(operators));
     let agents = runbooks::add_service(agents.routes(), mailbox, runbooks::AllowedCallers::for_agents(policy));
     let agents = diagnosis::add_service(agents, coordinator, runbooks::AllowedCallers::for_agents(policy));
     let readers = OwnTextReaders::new(paths, []);
-    let inspect =
-        page_socket::add_service(InspectSocket::new(committee, mailbox.clone(), readers).routes(), pager, None);
+    let inspect = page_socket::add_service(
+        InspectSocket::new(committee, mailbox.clone(), readers).routes(),
+        pager,
+        &mailbox.tracker,
+        None,
+    );
 
     let users = || unit_uids(policy);
     let pages = page_socket::NAME;

@@ -17,10 +17,9 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::{ReplyTo, Warden, WardenAnswer, WardenInput};
 use zeta_bft_core::wire::Proto;
-use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::QueryLimiter;
 use zeta_bft_status::receipts::Receipts;
-use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
+use zeta_bft_status::{snapshot::CoreSnapshot, tracker::ProblemTracker};
 
 const ANSWER_QUEUE_CAPACITY: usize = 64;
 pub(super) const STATEMENT_QUEUE_CAPACITY: usize = 256;
@@ -46,6 +45,7 @@ pub struct WardenSnapshot<'a> {
 }
 
 type Query = Box<dyn FnOnce(&WardenSnapshot<'_>) + Send>;
+type SnapshotQuery = Box<dyn FnOnce(&mut dyn FnMut() -> CoreSnapshot) + Send>;
 type CoreCall = Box<dyn FnOnce(&Warden<Proto>) + Send>;
 
 /// A request to the warden's event loop (`Engine`).
@@ -54,6 +54,8 @@ pub(super) enum EngineCall {
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<WardenAnswer> },
     /// A read-only query.
     Query(Query),
+    /// A read-only query of what the problem list needs.
+    Snapshot(SnapshotQuery),
     /// A query of the warden's own tasks, which may read more of the core than [`WardenSnapshot`] has.
     Core(CoreCall),
     /// Adds a page that the pager has sent to its subject's timeline.
@@ -81,13 +83,13 @@ pub struct Mailbox {
     news: watch::Receiver<()>,
     visitors: QueryLimiter,
     next_reply: Arc<AtomicU64>,
-    /// The problem list, which the engine updates and queries read.
+    /// The state from which each query builds the problem list.
     pub(super) tracker: ProblemTracker,
 }
 
 impl Mailbox {
     /// Creates the queues to the engine, and returns their sending and receiving ends.
-    pub(super) fn open(setup: LocalSetup) -> (Self, Inbox) {
+    pub(super) fn open(tracker: ProblemTracker) -> (Self, Inbox) {
         let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE_CAPACITY);
         let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE_CAPACITY);
         let (calls, calls_in) = mpsc::channel(CALL_QUEUE_CAPACITY);
@@ -95,7 +97,6 @@ impl Mailbox {
         let next_reply = Arc::new(AtomicU64::new(0));
         let inbox = Inbox { answers: answers_in, statements: statements_in, calls: calls_in, state_changed: news_out };
         let visitors = QueryLimiter::default();
-        let tracker = ProblemTracker::new(setup, clock::now());
         (Self { answers, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
 
@@ -143,6 +144,20 @@ impl Mailbox {
             }
         });
         self.calls.send(EngineCall::Query(query)).await.map_err(|_| WardenStopping)?;
+        answered.await.map_err(|_| WardenStopping)
+    }
+
+    /// Takes a snapshot for the problem list. It waits in line with the other queries, as in [`Self::look`].
+    pub(super) async fn snapshot(&self) -> Result<CoreSnapshot, WardenStopping> {
+        let (result, answered) = oneshot::channel();
+        let permit = self.visitors.enter().await;
+        let query = Box::new(move |take: &mut dyn FnMut() -> CoreSnapshot| {
+            drop(permit);
+            if !result.is_closed() {
+                drop(result.send(take()));
+            }
+        });
+        self.calls.send(EngineCall::Snapshot(query)).await.map_err(|_| WardenStopping)?;
         answered.await.map_err(|_| WardenStopping)
     }
 

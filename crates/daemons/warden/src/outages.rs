@@ -21,7 +21,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_outages::{ClockReading, OutageLog, WriteDestination};
 use zeta_bft_outages::{OutageRecord, RepairResult};
 use zeta_bft_published::outages::{published_file, stored_file};
-use zeta_bft_status::problems;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 use zeta_bft_status::tracker::ProblemTracker;
 
@@ -76,8 +75,10 @@ impl OutageKeeper {
         // Remove a published copy that cannot be updated, because it would show a failed subject as up. Removing it
         // works on a full disk too.
         let publish = move |record: &OutageRecord| published.write(record).inspect_err(|_| drop(published.remove()));
-        writers.spawn(keep_written("publish", outages.to_publish.subscribe(), publish));
-        writers.spawn(keep_written("store", outages.to_store.subscribe(), move |record| stored.write(record)));
+        writers.spawn(keep_written("publish the record of outages", outages.to_publish.subscribe(), publish));
+        writers.spawn(keep_written("store the record of outages", outages.to_store.subscribe(), move |record| {
+            stored.write(record)
+        }));
 
         outages.write_if_due();
         (outages, OutageWriters(writers))
@@ -110,13 +111,12 @@ impl OutageKeeper {
         }
     }
 
-    /// Notes which outages a page covers. Then updates the problem list, the metrics and the files.
+    /// Notes which outages a page covers. Then updates the metrics and the files.
     pub(super) fn publish(&mut self, tracker: &ProblemTracker, metrics: &WardenMetrics) {
         for (name, since_ms) in tracker.open_outages() {
             self.log.mark_page_shared(&name, since_ms);
         }
 
-        tracker.set_unclean_boot(problems::boots::unclean_boot_problem(self.log.record(), clock::now()));
         self.log.take_counts(|name, counts| metrics.add_outage_counts(name, counts));
         self.write_if_due();
     }
@@ -162,11 +162,11 @@ fn load_record(paths: &Paths) -> OutageRecord {
     }
 }
 
-/// Writes each new version of the record, and retries after a failure. `verb` names the write in the log.
-async fn keep_written(
-    verb: &'static str,
-    mut records: watch::Receiver<Arc<OutageRecord>>,
-    write: impl Fn(&OutageRecord) -> io::Result<()> + Clone + Send + 'static,
+/// Writes each new version of a record, and retries after a failure. `task` names the write in the log.
+pub(super) async fn keep_written<T: Send + Sync + 'static>(
+    task: &'static str,
+    mut records: watch::Receiver<Arc<T>>,
+    write: impl Fn(&T) -> io::Result<()> + Clone + Send + 'static,
 ) {
     let mut is_failing = false;
     loop {
@@ -180,7 +180,7 @@ async fn keep_written(
         let Ok(written) = tokio::task::spawn_blocking(move || write(&record)).await else { return };
 
         if !is_failing && let Err(error) = &written {
-            warn!(%error, "cannot {verb} the record of outages; repairs and pages are not affected");
+            warn!(%error, "cannot {task}; repairs and pages are not affected");
         }
         is_failing = written.is_err();
     }

@@ -12,18 +12,25 @@ use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
 use zeta_bft_paging::link::Order;
 use zeta_bft_paging::notice::Ack;
 use zeta_bft_paging::pager::ack::{AckOrder, MAX_SECONDS};
+use zeta_bft_status::tracker::ProblemTracker;
 
 pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
 struct PageSocket {
     pager: Pager,
+    tracker: ProblemTracker,
     /// The users that may send a test page or acknowledge a page. `None` means that no user may, as on the read-only
     /// inspect socket.
     operator: Option<AllowedOperators>,
 }
 
-pub(super) fn add_service(routes: Routes, pager: &Pager, operator: Option<AllowedOperators>) -> Routes {
-    let service = PageServiceServer::new(PageSocket { pager: pager.clone(), operator });
+pub(super) fn add_service(
+    routes: Routes,
+    pager: &Pager,
+    tracker: &ProblemTracker,
+    operator: Option<AllowedOperators>,
+) -> Routes {
+    let service = PageServiceServer::new(PageSocket { pager: pager.clone(), tracker: tracker.clone(), operator });
     routes.add_service(service.max_decoding_message_size(MAX_MESSAGE))
 }
 
@@ -93,6 +100,6 @@ impl PageService for PageSocket {
     }
 
     async fn undelivered(&self, _: Request<v1::UndeliveredRequest>) -> Result<Response<v1::UndeliveredPages>, Status> {
-        Ok(Response::new(self.pager.undelivered()))
+        Ok(Response::new(self.tracker.undelivered()))
     }
 }

@@ -22,7 +22,7 @@ use zeta_bft_paging::link::{
 };
 use zeta_bft_paging::pager::spool;
 use zeta_bft_status::problems::{Problem, Severity};
-use zeta_bft_status::warnings::{self, WarningReports};
+use zeta_bft_status::tracker::PagerState;
 use zeta_bft_untrusted as untrusted;
 
 /// How long the pager may be away before that is a problem, and how long an operator's command waits for it.
@@ -37,9 +37,6 @@ pub(crate) struct Pager {
     orders: mpsc::UnboundedSender<(Order, Reply)>,
     /// Since when no pager has been connected.
     absent_since: watch::Sender<Option<Timestamp>>,
-    undelivered: watch::Sender<UndeliveredPages>,
-    /// The agents' current warnings, by subject. `None` until they are first read.
-    pub(crate) warnings: watch::Sender<Option<BTreeMap<String, WarningReports>>>,
     pub(crate) diagnoses: watch::Sender<Vec<(Topic, Option<String>)>>,
 }
 
@@ -57,8 +54,6 @@ impl Pager {
             surveys,
             orders,
             absent_since: watch::Sender::new(Some(clock::now())),
-            undelivered: watch::Sender::default(),
-            warnings: watch::Sender::default(),
             diagnoses: watch::Sender::default(),
         };
         (pager, Outbox { surveys: survey_queue, orders: order_queue })
@@ -79,10 +74,6 @@ impl Pager {
         let (reply, replied) = oneshot::channel();
         self.orders.send((order, reply)).ok()?;
         replied.await.ok()
-    }
-
-    pub(crate) fn undelivered(&self) -> UndeliveredPages {
-        self.undelivered.borrow().clone()
     }
 
     pub(crate) fn absence_problem(&self, paths: &Paths) -> Option<Problem> {
@@ -176,7 +167,8 @@ impl PagerLink {
                     if !is_calm || now >= calm_until {
                         calm_until = if is_calm { now + CALM_INTERVAL } else { now };
                         asked_at.get_or_insert(now);
-                        link.send(&WardenMessage::Survey(Box::new(self.complete(survey)))).await?;
+                        let diagnoses = self.pager.diagnoses.borrow().clone();
+                        link.send(&WardenMessage::Survey(Box::new(NodeSurvey { diagnoses, ..survey }))).await?;
                     }
                 }
             }
@@ -192,14 +184,6 @@ impl PagerLink {
         self.open_pages().next().is_none()
             && survey.facts.subjects.iter().all(|subject| subject.outage.is_none())
             && survey.overview.problems.iter().all(|problem| problem.severity == Severity::Notice)
-    }
-
-    /// Adds what the survey must say about the open pages.
-    fn complete(&self, survey: NodeSurvey) -> NodeSurvey {
-        let reports = self.pager.warnings.borrow();
-        let is_checked = |topic: &&Topic| warnings::is_ruled_out(topic, &survey.overview.view, reports.as_ref());
-        let checked = self.open_pages().filter(is_checked).cloned().collect();
-        NodeSurvey { checked, diagnoses: self.pager.diagnoses.borrow().clone(), ..survey }
     }
 
     fn on_message(&mut self, message: PagerMessage, replies: &mut BTreeMap<u64, Reply>) {
@@ -230,11 +214,14 @@ impl PagerLink {
             let _ = self.coordinator.send(CoordinatorInput::PagesOpen(report.open.clone()));
         }
 
-        self.mailbox.tracker.set_page_state(report.starts.clone());
-        self.mailbox.tracker.set_acks(report.acknowledged.iter().filter_map(|page| page.to_problem()).collect());
         self.metrics.set_pages_undelivered(report.undelivered.count);
         let destinations = report.undelivered.destinations.iter().map(sanitized_backlog).collect();
-        self.pager.undelivered.send_replace(UndeliveredPages { count: report.undelivered.count, destinations });
+        let state = PagerState {
+            open: report.dated_pages().filter(|(topic, _)| has_valid_subject(topic)).collect(),
+            acks: report.acknowledged.iter().filter_map(|page| page.to_problem()).collect(),
+            undelivered: UndeliveredPages { count: report.undelivered.count, destinations },
+        };
+        self.mailbox.tracker.set_pager_state(state, clock::unix_ms());
         self.report = Some(report);
     }
 }

@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::staffing::StaffingSummary;
+use zeta_bft_status::problems::ProblemSource;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Problem, SurveyedNode};
 
 pub struct WardenSettings {
     pub paths: Paths,
@@ -30,6 +31,8 @@ pub struct WardenSettings {
 pub struct FleetGateSettings {
     /// The k3s subject, whose repairs need the fleet's permission (a slot).
     pub k3s: Option<SubjectName>,
+    /// How long another node may be missing before that is a problem.
+    pub page_after: Duration,
     /// The user of the fleet process.
     pub user: &'static str,
     pub socket: PathBuf,
@@ -42,5 +45,5 @@ pub struct FileReaders {
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> StaffingSummary,
     /// The sources of problems that need a crate on which the warden does not depend.
-    pub problems: Vec<fn(&SurveyedNode) -> Vec<Problem>>,
+    pub problems: Vec<ProblemSource>,
 }

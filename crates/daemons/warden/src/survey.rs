@@ -1,78 +1,96 @@
-//! Periodically collects the problems that the protocol core cannot see. They never cause a vote or a repair.
-//! The core is only told which personas root has paused.
+//! Periodically asks each source for the problems that the protocol core cannot see.
+//!
+//! The sources read files, so they run one after another on a thread of their own. One that hangs, as on a dead mount,
+//! keeps that thread and its last problems. The others go on without it, and after [`SOURCE_DEADLINE`] it is itself a
+//! problem.
 
-use super::settings::WardenSettings;
-use crate::mailbox::Mailbox;
-use crate::metrics::WardenMetrics;
-use crate::pager_link::Pager;
-use std::collections::BTreeSet;
-use std::fs::File;
-use std::sync::Arc;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::WardenInput;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_published::staffing;
-use zeta_bft_status::problems::{Problem, Severity, SurveyedNode, disk, executor, journal, survey};
-use zeta_bft_status::tracker::START_LIMIT;
+use zeta_bft_status::problems::{Problem, Severity, SurveyedNode};
+use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval once no problem has been found for [`CALM_AFTER`]. It must stay below the alerter's `NOTES_LAG`.
 const POLL_WHEN_CALM: Duration = Duration::from_secs(4);
 const CALM_AFTER: Duration = Duration::from_mins(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
+/// How long a round is waited for, before the next one starts without the source that is still running.
+const ROUND_WAIT: Duration = Duration::from_secs(1);
+const SOURCE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// What only the warden can tell about its journal and the executor.
-pub(super) struct JournalAndExecutorState {
-    /// The file to which the warden appends, if any.
-    pub(super) journal_file: Option<File>,
-    pub(super) is_executor_failing: watch::Receiver<bool>,
+type Check = Box<dyn Fn(&SurveyedNode) -> Vec<Problem> + Send + Sync>;
+
+/// One source of problems, and its last answer.
+pub(super) struct Source {
+    /// What it checks, in words that follow "the check of".
+    name: &'static str,
+    check: Check,
+    state: Mutex<SourceState>,
 }
 
-/// Checks the node every few seconds, and passes the problems that it finds to the tracker.
-pub(super) async fn run(
-    settings: Arc<WardenSettings>,
-    pager: Pager,
-    mailbox: Mailbox,
-    metrics: WardenMetrics,
-    state: JournalAndExecutorState,
-) {
-    let state = Arc::new(state);
-    let tracker = mailbox.tracker.clone();
-    let mut last_paused = BTreeSet::new();
-    let paths = settings.paths.clone();
+#[derive(Default)]
+struct SourceState {
+    running_since: Option<Timestamp>,
+    /// `None` until its first answer.
+    problems: Option<Vec<Problem>>,
+}
+
+impl Source {
+    pub(super) fn new(
+        name: &'static str,
+        check: impl Fn(&SurveyedNode) -> Vec<Problem> + Send + Sync + 'static,
+    ) -> Self {
+        Self { name, check: Box::new(check), state: Mutex::default() }
+    }
+
+    fn lock_state(&self) -> MutexGuard<'_, SourceState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs the check, unless an earlier round still does.
+    fn ask(&self, node: &SurveyedNode) {
+        {
+            let mut state = self.lock_state();
+            if state.running_since.is_some() {
+                return;
+            }
+            state.running_since = Some(clock::now());
+        }
+
+        let answer = panic::catch_unwind(AssertUnwindSafe(|| (self.check)(node)));
+        let problems = answer.unwrap_or_else(|_| {
+            let text = format!("the warden's check of {} has crashed", self.name);
+            vec![Problem::new(Cause::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
+        });
+        *self.lock_state() = SourceState { running_since: None, problems: Some(problems) };
+    }
+}
+
+/// What the sources have found so far.
+struct SurveyResult {
+    problems: Vec<Problem>,
+    /// Whether a source has not answered yet, and is not late yet.
+    is_pending: bool,
+    lacks_source: bool,
+}
+
+/// Asks the sources every few seconds, and passes their problems to the tracker.
+pub(super) async fn run(node: SurveyedNode, sources: Vec<Source>, tracker: ProblemTracker) {
+    let sources: Arc<[Source]> = sources.into();
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
     let mut calm_from = clock::now() + CALM_AFTER;
     let mut was_invalid = false;
 
     loop {
-        let settings = Arc::clone(&settings);
-        let metrics = metrics.clone();
-        let state = Arc::clone(&state);
-        let policy = Arc::clone(&settings.policy);
-        let node = SurveyedNode { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
-        let disks_tracker = tracker.clone();
-        let surveyed = tokio::task::spawn_blocking(move || {
-            disks_tracker.set_disks(disk::users::find_disk_dependencies(&node, &settings.k3s_directories));
-            collect_problems(&settings, &node, &metrics, &state)
-        });
-        let surveyed = surveyed.await;
-        let mut problems = surveyed.unwrap_or_else(|error| {
-            let text = format!("the warden could not check the node: {error}");
-            vec![Problem::new(Cause::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
-        });
-
-        problems.extend(pager.absence_problem(&paths));
-
-        let pauses = problems.iter().filter(|problem| problem.cause == Cause::Paused);
-        let paused: BTreeSet<_> = pauses.filter_map(|pause| SubjectName::new(pause.subject.as_ref()?).ok()).collect();
-        if paused != last_paused && mailbox.submit(WardenInput::PausesRead(paused.clone())).await.is_ok() {
-            last_paused = paused;
-        }
+        run_round(&node, &sources).await;
+        let now = clock::now();
+        let SurveyResult { problems, is_pending, lacks_source } = collect(&sources, now);
 
         let invalid = problems.iter().find(|problem| problem.cause == Cause::Configuration);
         if !was_invalid && let Some(problem) = invalid {
@@ -80,11 +98,13 @@ pub(super) async fn run(
         }
         was_invalid = invalid.is_some();
 
-        let now = clock::now();
         if problems.iter().any(|problem| problem.cause != Cause::Paused) {
             calm_from = now + CALM_AFTER;
         }
-        tracker.set_surveyed_problems(problems);
+        tracker.set_lacks_source(lacks_source);
+        if !is_pending {
+            tracker.set_surveyed_problems(problems);
+        }
 
         let interval = if now < quick_until {
             POLL_AT_START
@@ -97,23 +117,76 @@ pub(super) async fn run(
     }
 }
 
-/// Collects the node's problems from all sources, and updates the guard-post metrics. It reads files, so it may block.
-fn collect_problems(
-    settings: &WardenSettings,
-    node: &SurveyedNode,
-    metrics: &WardenMetrics,
-    state: &JournalAndExecutorState,
-) -> Vec<Problem> {
-    let post_count = staffing::count_posts(&node.policy);
-    if post_count > 0 {
-        metrics.set_staffing((settings.file_readers.staffing)(&node.paths, post_count));
+async fn run_round(node: &SurveyedNode, sources: &Arc<[Source]>) {
+    let node = node.clone();
+    let sources = Arc::clone(sources);
+    let round = tokio::task::spawn_blocking(move || sources.iter().for_each(|source| source.ask(&node)));
+    let _ = tokio::time::timeout(ROUND_WAIT, round).await;
+}
+
+fn collect(sources: &[Source], now: Timestamp) -> SurveyResult {
+    let mut result = SurveyResult { problems: Vec::new(), is_pending: false, lacks_source: false };
+    let mut late = Vec::new();
+    for source in sources {
+        let state = source.lock_state();
+        let is_late = state.running_since.is_some_and(|since| now.saturating_since(since) >= SOURCE_DEADLINE);
+        if is_late {
+            late.push(source.name.to_owned());
+        }
+
+        result.problems.extend(state.problems.iter().flatten().cloned());
+        result.lacks_source |= state.problems.is_none();
+        result.is_pending |= state.problems.is_none() && !is_late;
     }
 
-    let lost_journal = state.journal_file.as_ref().and_then(|file| journal::lost_file_problem(&node.paths, file));
-    let is_executor_failing = *state.is_executor_failing.borrow();
-    let executor = executor::executor_problem(node, is_executor_failing);
+    if !late.is_empty() {
+        let text = format!("the warden's check of {} hangs, so new problems there go unnoticed", late.join(" and of "));
+        let next_step = "Look for a mount or a disk that does not answer, in `findmnt` and `journalctl -k`.";
+        let problem = Problem::new(Cause::CheckHangs, Severity::Warning, text, next_step);
+        result.problems.push(Problem { affected_items: late, ..problem });
+    }
+    result
+}
 
-    let extension_problems: Vec<_> = settings.file_readers.problems.iter().flat_map(|source| source(node)).collect();
-    let surveyed = survey(node);
-    extension_problems.into_iter().chain(executor).chain(surveyed).chain(lost_journal).collect()
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::fs::{CWD, Mode, mkfifoat};
+    use zeta_bft_host::paths::Paths;
+
+    fn problem(cause: Cause) -> Vec<Problem> {
+        vec![Problem::new(cause, Severity::Warning, "", "")]
+    }
+
+    #[tokio::test]
+    async fn a_source_that_hangs_holds_up_no_other_and_is_itself_a_problem() {
+        let dir = tempfile::tempdir().unwrap();
+        let fifo = dir.path().join("fifo");
+        mkfifoat(CWD, &fifo, Mode::RWXU).unwrap();
+
+        let node = SurveyedNode { paths: Paths::below(dir.path()), policy: Arc::new(zeta_bft_core::fixture::policy()) };
+        let read_fifo = move |node: &SurveyedNode| {
+            std::fs::read(node.paths.dir().unwrap().join("fifo")).unwrap();
+            problem(Cause::Disk)
+        };
+        let sources: Arc<[_]> =
+            [Source::new("the disks", read_fifo), Source::new("pauses", |_| problem(Cause::Paused))].into();
+        let causes = |result: &SurveyResult| Vec::from_iter(result.problems.iter().map(|problem| problem.cause));
+
+        while collect(&sources, clock::now()).problems.is_empty() {
+            run_round(&node, &sources).await;
+        }
+        let late = collect(&sources, clock::now() + SOURCE_DEADLINE);
+        assert_eq!(
+            (causes(&late), late.is_pending, late.lacks_source),
+            (vec![Cause::Paused, Cause::CheckHangs], false, true)
+        );
+        assert!(late.problems[1].text.contains("check of the disks hangs"));
+
+        std::fs::write(&fifo, "").unwrap();
+        while collect(&sources, clock::now()).lacks_source {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(causes(&collect(&sources, clock::now() + SOURCE_DEADLINE)), [Cause::Disk, Cause::Paused]);
+    }
 }

@@ -10,20 +10,20 @@ use zeta_bft_host::config_watch::ConfigStamp;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Problem, SurveyedNode, collectors};
+use zeta_bft_status::problems::{Problem, ProblemSource, SurveyedNode, collectors};
 
 const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
 /// The functions that the warden polls for problems, on a node with these settings.
-pub fn problem_sources(settings: &Settings) -> Vec<fn(&SurveyedNode) -> Vec<Problem>> {
-    let mut sources: Vec<fn(&SurveyedNode) -> Vec<Problem>> = vec![
-        installation_problems,
-        zeta_bft_posts::problems::problems,
-        crate::certificates::expiry_problems,
-        k3s_collector_problems,
+pub fn problem_sources(settings: &Settings) -> Vec<ProblemSource> {
+    let mut sources = vec![
+        ProblemSource { name: "the configuration", check: installation_problems },
+        ProblemSource { name: "the guard posts", check: zeta_bft_posts::problems::problems },
+        ProblemSource { name: "the certificates", check: crate::certificates::expiry_problems },
+        ProblemSource { name: "the k3s collector", check: k3s_collector_problems },
     ];
     if settings.needs_checks_service() {
-        sources.push(collectors::evidence_service_problems);
+        sources.push(ProblemSource { name: "the evidence service", check: collectors::evidence_service_problems });
     }
     sources
 }

@@ -105,7 +105,7 @@ fn brief_reader(view: &QuorumView, persona: &str) -> TextReader {
 }
 
 fn problem_line(problem: &Problem) -> String {
-    if problem.cause == Cause::Fleet {
+    if problem.cause.reporter() == zeta_bft_causes::Reporter::Fleet {
         // Its text can come unsigned from etcd.
         return "- The fleet has a problem: see `zeta-bft status`.".to_owned();
     }

@@ -13,6 +13,7 @@ use zeta_bft_outages::{ClockReading, OutageLog, OutageSpan};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::site::LocalSetup;
+use zeta_bft_status::snapshot::CoreSnapshot;
 use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_status::{ViewContext, view_without_status};
 
@@ -28,9 +29,8 @@ pub struct Node<'a> {
 impl Node<'_> {
     /// The problem list, as `status` gets it.
     pub fn overview(&self, view: &WardenView, facts: &WardenFacts, log: &OutageLog) -> NodeOverview {
-        let tracker = ProblemTracker::new(LocalSetup::default(), Timestamp::ZERO);
+        let tracker = ProblemTracker::new(LocalSetup::default(), Default::default(), Timestamp::ZERO);
         tracker.set_surveyed_problems(Vec::new());
-        tracker.set_facts(facts.clone(), log);
 
         let at = ViewContext {
             roster: self.roster,
@@ -39,7 +39,8 @@ impl Node<'_> {
             has_disk_trouble: false,
             now: facts.at,
         };
-        tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms)
+        let shown = view_without_status(view, at, |_| None);
+        tracker.overview(&CoreSnapshot::new(facts.at, shown, view.clone(), facts.clone(), log), at, self.unix_ms)
     }
 
     /// The page about a subject's outage. `None` if it has none.
@@ -56,9 +57,10 @@ impl Node<'_> {
             severity: PageSeverity::Critical,
             span: OutageSpan::unbroken(since_ms),
             has_other_cause: false,
+            problem_index: None,
             needs_person: false,
         };
-        Some(PageText::from_due_page(&page, &overview, &facts, self.unix_ms).to_string())
+        Some(PageText::from_due_page(&page, &overview, self.unix_ms).to_string())
     }
 }
 

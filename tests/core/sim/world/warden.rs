@@ -3,6 +3,7 @@
 use super::events::Event;
 use super::{MS, READ, World, nanos};
 use crate::agents::{Timer, Via, WardenProcess};
+use crate::list::Moment;
 use crate::network::End;
 use crate::schedule::{self, ExternalRestart, Fault};
 use crate::systemd::Responsiveness;
@@ -64,17 +65,27 @@ impl World {
 
     /// Gives the alerter the facts once a second, as the daemon does.
     fn poll_pager(&mut self) {
-        let Some(warden) = self.core().filter(|_| self.now >= self.polled.0 + 1_000_000_000) else { return };
+        let Some(process) = self.warden.as_ref().filter(|_| self.now >= self.polled.0 + 1_000_000_000) else { return };
+        let warden = &process.warden;
         let facts = warden.facts();
         self.polled.0 = self.now;
 
         let now = ClockReading { boot: self.boottime(), unix_ms: self.wall_ms() };
-        for sent in self.pager.poll(now, Duration::from_nanos(self.now), &facts) {
+        let moment = Moment {
+            warden,
+            facts: &facts,
+            roster: &self.roster,
+            policy: &self.policy,
+            boot: self.booted_at,
+            unix_ms: now.unix_ms,
+        };
+        let list = |log: &_, open| self.list.build(moment, log, open);
+        for sent in self.pager.poll(now, Duration::from_nanos(self.now), &facts, list) {
             self.note(|| format!("page: {:?}", sent.page));
             self.compare_readers(&sent.page, &facts);
             self.checker.paged(&sent, self.journal.damaged, self.now);
         }
-        if let Some(why) = self.pager.violation.take() {
+        if let Some(why) = self.pager.violation.take().or(self.list.violation.take()) {
             self.checker.broken("page", format_args!("{why}"));
         }
     }

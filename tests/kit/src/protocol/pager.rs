@@ -9,6 +9,7 @@
 //!
 //! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::rules::RuleSelector;
 use zeta_bft_alerter::{
@@ -132,8 +133,14 @@ impl Pager {
         self.open(subject).last().is_some_and(|sent| sent.page.needs_person)
     }
 
-    /// Steps the alerter, and returns its pages.
-    pub fn poll(&mut self, now: ClockReading, elapsed: Duration, warden: &facts::WardenFacts) -> Vec<Sent> {
+    /// Steps the alerter, and returns its pages. `list` builds the problem list, given the open pages with their starts.
+    pub fn poll(
+        &mut self,
+        now: ClockReading,
+        elapsed: Duration,
+        warden: &facts::WardenFacts,
+        list: impl FnOnce(&OutageLog, BTreeMap<Topic, u64>) -> NodeFacts,
+    ) -> Vec<Sent> {
         let mut pages = Vec::new();
         for sent in &mut self.open {
             let subject = sent.page.topic.subject.as_ref().and_then(|name| warden.subject(name));
@@ -143,7 +150,9 @@ impl Pager {
 
         self.outages.observe(now, warden);
         let downtimes = &self.outages.downtimes();
-        for notice in self.alerter.step(now, AlerterFacts { warden, downtimes, node: &NodeFacts::default() }) {
+        let with_start = |sent: &Sent| Some((sent.page.topic.clone(), self.alerter.paged_start_ms(&sent.page.topic)?));
+        let node = &list(&self.outages, self.open.iter().filter_map(with_start).collect());
+        for notice in self.alerter.step(now, AlerterFacts { warden, downtimes, node }) {
             self.notices.iter_mut().for_each(|all| all.push(notice.clone()));
             let checked = match notice {
                 Notice::Page(page) => self.receive(page, now, elapsed, warden).map(|sent| pages.push(sent)),

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_alerter::{NodeFacts, Topic};
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
@@ -21,12 +22,14 @@ use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, persona, roster, s
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook, entry::RunbookOrder};
 use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, JournalHead};
 use zeta_bft_core::protocol::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_core::protocol::warden::gate::FleetOptions;
 use zeta_bft_core::protocol::warden::{
     ActionError, Attempt, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
 use zeta_bft_journal::{StoredRecord, recover};
 use zeta_bft_outages::ClockReading;
+use zeta_bft_outages::OutageLog;
 use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 const CODEC: Scheme = Scheme::Symbolic([3; 32]);
@@ -335,9 +338,24 @@ impl Node {
         self.open_sessions();
     }
 
+    pub fn unix_ms(&self) -> u64 {
+        both_clocks(self.now).unix_ms
+    }
+
+    /// Steps the alerter without a problem list, so only a subject's outage can page.
     pub fn poll_pager(&mut self) {
+        self.poll_pager_with(|_, _, _, _| NodeFacts::default());
+    }
+
+    /// Steps the alerter. `list` is as for [`Pager::poll`], and also gets the warden and its facts.
+    pub fn poll_pager_with(
+        &mut self,
+        list: impl FnOnce(&Warden<Scheme>, &WardenFacts, &OutageLog, BTreeMap<Topic, u64>) -> NodeFacts,
+    ) {
         let elapsed = self.now.saturating_since(Timestamp::ZERO);
-        self.pages.extend(self.pager.poll(both_clocks(self.now), elapsed, &self.warden.0.facts()));
+        let facts = self.warden.0.facts();
+        let list = |log: &OutageLog, open| list(&self.warden.0, &facts, log, open);
+        self.pages.extend(self.pager.poll(both_clocks(self.now), elapsed, &facts, list));
         assert_eq!(self.pager.violation, None);
     }
 

@@ -64,7 +64,7 @@ fn a_page_needs_no_dbus_no_free_block_or_inode_and_no_new_unit(stage: &'static S
     assert_eq!(node.ask(&["zeta-bft", "test-page"]), "webhook: delivered\ncommand: delivered");
 
     node.sh(&format!("kill -STOP {}; kill -KILL {}", bus.pid(), shop.pid())).expect_ok();
-    let has_come = || pages(&webhook).iter().any(|page| page.contains("reports no unit state"));
+    let has_come = || pages(&webhook).iter().any(|page| page.contains("D-Bus or systemd does not answer"));
     assert!(lab::await_lasting(PATIENCE * 4, has_come), "{:#?}", pages(&webhook));
     assert_ne!(node.quorum().subject("shop")["health"], "ok");
 

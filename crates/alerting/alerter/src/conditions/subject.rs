@@ -58,6 +58,19 @@ pub(in super::super) fn subject_conditions(context: StepContext<'_>, subject: &S
     subject.setbacks.iter().rev().filter_map(|setback| finder.setback_condition(setback)).chain(conditions).collect()
 }
 
+/// Whether the subject has recovered from the outage that paged with `cause`. After a page about a runbook, that
+/// runbook must also need no more attention.
+pub(super) fn works_again(subject: &SubjectFacts, cause: Cause) -> bool {
+    let is_runbook_unresolved = match cause {
+        Cause::RunbookUndoFailed => subject.is_held,
+        Cause::RunbookApproval | Cause::RunbookFailed => subject.needs_runbook,
+        _ => false,
+    };
+    !is_runbook_unresolved
+        && !subject.runs.awaits_good_run()
+        && matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)
+}
+
 /// Finds the reasons to page about one subject.
 struct ConditionFinder<'a> {
     context: StepContext<'a>,

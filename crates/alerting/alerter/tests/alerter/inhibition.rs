@@ -30,7 +30,7 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
     let mut reports: [(&str, Report); 3] = [
         ("disk_full", |_| {}),
         ("environment", |bench| _ = bench.is_blocked("k3s", Reason::DiskFull)),
-        ("journal", |bench| bench.warden.journal_fault = Some(JournalFault::Damaged("no space".into()))),
+        ("journal", |bench| _ = bench.also_list("journal")),
     ];
 
     for _ in 0..reports.len() {
@@ -206,7 +206,7 @@ fn a_full_disk_hides_no_other_fault_and_a_subject_that_stays_blocked_gets_its_ow
 #[test]
 fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_cannot_see() {
     let mut bench = Bench::new();
-    bench.warden.blindness = Some(Blindness::TooFewVoters);
+    bench.loses_quorum();
     for subject in &mut bench.warden.subjects {
         subject.health = SubjectHealth::Unseen;
         subject.outage =
@@ -229,7 +229,7 @@ fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged(
         bench.fails("otto/agent", EXIT_1, NextAction::Nothing).run(1);
         bench.with("otto/agent", |agent| agent.vote = Some(VoteStatus::Missing)).run(gap - 1);
 
-        bench.warden.blindness = Some(Blindness::TooFewVoters);
+        bench.loses_quorum();
         assert_eq!(bench.run(1000).sent, pages, "{gap} s apart");
         assert_eq!(bench.last_since(), gap);
     }
@@ -319,8 +319,9 @@ fn the_fleets_page_stands_for_a_server_that_went_missing_at_the_same_time() {
     for (listed_at, pages) in [(660, 0), (HOUR, 1)] {
         let peer = ListedProblem { since_ms: Some(listed_at * 1000), ..listed("k3s_peer", Some("k3s"), Some("key")) };
         let mut bench = Bench::new();
-        bench.misses(&[("node-3", 0, 1)]).run(listed_at).list([peer]).run(3 * HOUR);
-        bench.misses(&[]).run(90).list([]).run(600);
+        bench.misses(&[("node-3", 0, 1)]).run(300).also_list("fleet_stale").run(listed_at - 300);
+        bench.list([peer.clone()]).also_list("fleet_stale").run(3 * HOUR);
+        bench.misses(&[]).list([peer]).run(90).list([]).run(600);
 
         assert_eq!(bench.sent.iter().filter(|it| it.ends_with("end of k3s_peer")).count(), pages, "{:?}", bench.sent);
     }

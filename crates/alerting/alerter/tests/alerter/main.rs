@@ -22,8 +22,8 @@ use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome};
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::facts::{
-    self as core, AutoRestarts, Blindness, Fault, FleetFacts, JournalFault, NextAction, Outage, RepairObstacle,
-    RetryOutlook, RunHistory, Setback, SetbackKind, SubjectFacts, SubjectHealth, VoteStatus,
+    self as core, AutoRestarts, Blindness, Fault, FleetFacts, NextAction, Outage, RepairObstacle, RetryOutlook,
+    RunHistory, Setback, SetbackKind, SubjectFacts, SubjectHealth, VoteStatus,
 };
 use zeta_bft_core::protocol::warden::gate::{FleetAlert, FleetCause, NodeAbsence};
 use zeta_bft_outages::{BadSpells, ClockReading, OutageLog, OutageRecord};
@@ -47,7 +47,6 @@ struct Bench {
     sent: Vec<String>,
     open: Vec<(DuePage, u64)>,
     resolved_spells: Option<BadSpells>,
-    ended_ms: u64,
 }
 
 fn settings() -> AlerterSettings {
@@ -98,6 +97,7 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem 
     let subject = about.map(str::to_owned);
     let key = key.map(str::to_owned);
     ListedProblem {
+        index: 0,
         topic: Topic {
             cause: Cause::from_word(cause).unwrap(),
             subject: subject.clone().filter(|_| !is_node_warning),
@@ -109,7 +109,6 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem 
         is_error: false,
         since_ms: None,
         is_start_known: false,
-        is_ending: false,
         is_due_to_hold: false,
         is_normal_at_start: false,
     }
@@ -141,13 +140,12 @@ impl Bench {
             sent: Vec::new(),
             open: Vec::new(),
             resolved_spells: None,
-            ended_ms: 0,
         }
     }
 
     fn run(&mut self, seconds: u64) -> &mut Self {
         for second in self.second..self.second + seconds {
-            self.warden.fleet.iter_mut().for_each(|fleet| fleet.reported_at = at(second).boot);
+            self.end_unlisted(second);
             self.outages.observe(at(second), &self.warden);
             let downtimes = &self.outages.downtimes();
             for notice in
@@ -161,6 +159,30 @@ impl Bench {
         self
     }
 
+    /// Stands in for the warden's log of problems, whose own rules the crate `status` tests.
+    fn end_unlisted(&mut self, second: u64) {
+        for topic in self.open.iter().map(|(page, _)| &page.topic).filter(|topic| topic.outage_subject().is_none()) {
+            let subject = topic.subject.as_ref().and_then(|name| self.warden.subject(name));
+            let is_listed = self.node.listed_problems.iter().any(|listed| listed.topic == *topic);
+            if is_listed || subject.is_some_and(|subject| subject.health != SubjectHealth::Works) {
+                self.node.ends.remove(topic);
+            } else {
+                self.node.ends.entry(topic.clone()).or_insert(second * 1000);
+            }
+        }
+    }
+
+    /// Adds a problem of the node to the list.
+    fn also_list(&mut self, cause: &str) -> &mut Self {
+        self.node.listed_problems.push(listed(cause, None, None));
+        self
+    }
+
+    fn loses_quorum(&mut self) -> &mut Self {
+        self.warden.blindness = Some(Blindness::TooFewVoters);
+        self.also_list("no_quorum")
+    }
+
     fn receive(&mut self, notice: Notice, second: u64) -> String {
         match notice {
             Notice::Page(page) => {
@@ -169,8 +191,7 @@ impl Bench {
                 page.topic.cause.to_string()
             }
             Notice::Diagnosis(_) => "diagnosis".to_owned(),
-            Notice::Resolved { topics, spells, ended_ms } => {
-                self.ended_ms = ended_ms;
+            Notice::Resolved { topics, spells, .. } => {
                 self.resolved_spells = spells;
                 self.open.retain(|(open, _)| !topics.contains(&open.topic));
                 format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause.as_str())).join(" and "))

@@ -20,7 +20,7 @@ fn a_repair_that_turns_into_a_need_for_a_person_is_one_update() {
 #[test]
 fn a_lost_quorum_is_no_news_for_an_outage_that_has_paged() {
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, RETRYING).run(100).warden.blindness = Some(Blindness::TooFewVoters);
+    bench.fails("db", EXIT_1, RETRYING).run(100).loses_quorum();
     bench.fails("db", EXIT_1, NextAction::Votes { delay: Duration::ZERO, lacks_voters: true }).run(600);
     assert_eq!(bench.sent, ["0 ladder_spent", "400 no_quorum"]);
 }
@@ -87,24 +87,14 @@ fn a_diagnosis_is_one_update_even_with_two_alerts_and_a_restart() {
 }
 
 #[test]
-fn a_warning_that_becomes_an_error_pages_again_once_and_ends_only_when_the_agents_have_checked() {
+fn a_warning_that_becomes_an_error_pages_again_once() {
     let credential = |is_error| [ListedProblem { is_error, ..listed("credential", Some("k3s"), Some("token")) }];
     let mut bench = Bench::new();
     for _ in 0..3 {
         bench.list(credential(false)).run(100).list(credential(true)).run(100);
     }
 
-    bench.node.unchecked_warnings.insert(credential(false)[0].topic.clone());
-    bench.list([]).run(100).node.unchecked_warnings.clear();
-    assert_eq!(bench.run(20).sent, ["60 credential", "100 credential", "710 end of credential"]);
-}
-
-#[test]
-fn a_further_node_of_the_fleet_pages_once_it_has_been_missing_as_long() {
-    let mut bench = Bench::new();
-    bench.misses(&[("a", 0, 1)]).run(400).misses(&[("a", 0, 1), ("b", 400, 1)]).run(100);
-    bench.misses(&[("a", 0, 1), ("c", 500, 1)]).run(400).restart_warden().run(400);
-    assert_eq!(bench.sent, ["300 fleet_stale", "800 fleet_stale"]);
+    assert_eq!(bench.list([]).run(20).sent, ["60 credential", "100 credential", "610 end of credential"]);
 }
 
 #[test]

@@ -79,32 +79,6 @@ fn a_crash_that_has_not_paged_keeps_its_start_while_the_next_warden_waits_for_it
 }
 
 #[test]
-fn a_problem_of_the_node_keeps_its_start_across_a_restart_until_it_is_over() {
-    let stopped = [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
-    let mut bench = Bench::new();
-    bench.run(50).list(stopped).run(200).restart_warden().run(5);
-    assert_eq!(
-        bench.alerter.page_state().problem_starts,
-        [(Topic::for_node(zeta_bft_causes::Cause::ExecutorDown), 50_000)].into()
-    );
-
-    bench.list([]).run(1);
-    assert_eq!((bench.open.len(), bench.alerter.page_state().problem_starts.len()), (1, 0));
-}
-
-#[test]
-fn a_stop_keeps_its_start_across_a_restart() {
-    let mut bench = Bench::new();
-    bench
-        .run(50)
-        .with("db", |db| db.health = SubjectHealth::Stopped { is_own_stop: true })
-        .run(100)
-        .restart_warden()
-        .run(5);
-    assert_eq!(Vec::from_iter(bench.alerter.page_state().problem_starts.into_values()), [50_000]);
-}
-
-#[test]
 fn the_wait_runs_backwards_in_a_good_spell_and_the_end_must_outlast_it_although_the_warden_restarts() {
     let mut bench = Bench::new();
     for _ in 0..5 {
@@ -119,35 +93,6 @@ fn a_failing_executor_is_not_resolved_while_the_next_warden_takes_its_samples() 
     let mut bench = Bench::new();
     bench.list(failing()).run(200).restart_warden().list([]).run(40).list(failing()).run(600);
     assert_eq!(bench.sent, ["120 executor_down"]);
-}
-
-#[test]
-fn the_warning_about_a_timer_stays_open_until_that_is_seen_to_repeat() {
-    let timer = |is_timer_in_doubt| {
-        move |db: &mut SubjectFacts| {
-            db.runs.update_from_context(&UnitContext { is_timer_in_doubt, ..UnitContext::default() })
-        }
-    };
-    let mut bench = Bench::new();
-    bench.with("db", timer(true)).list([listed("stalled", Some("db"), None)]).run(100).reboot().run(100);
-    assert_eq!(bench.sent, ["0 stalled"]);
-
-    assert_eq!(bench.with("db", timer(false)).run(100).sent, ["0 stalled", "210 end of stalled"]);
-}
-
-#[test]
-fn the_warning_about_a_job_that_hung_stays_open_until_a_good_run() {
-    let job = |has_succeeded| {
-        let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
-        move |db: &mut SubjectFacts| {
-            db.runs.observe(Timestamp::ZERO, &UnitState::never_started(Default::default()), &context)
-        }
-    };
-    let mut bench = Bench::new();
-    bench.with("db", job(false)).list([listed("stalled", Some("db"), None)]).run(100).list([]).run(100);
-    assert_eq!(bench.sent, ["0 stalled"]);
-
-    assert_eq!(bench.with("db", job(true)).run(100).sent, ["0 stalled", "210 end of stalled"]);
 }
 
 #[test]

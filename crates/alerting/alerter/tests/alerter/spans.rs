@@ -90,7 +90,7 @@ fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_runni
 fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
     let mut bench = Bench::new();
     let open_page = |bench: &mut Bench| {
-        let from_ms = bench.alerter.page_state().open_outages.remove("db")?;
+        let from_ms = bench.alerter.paged_start_ms(&bench.open.first()?.0.topic)?;
         Some(bench.outages.downtimes()["db"].ended_since(from_ms).map(|(spells, _)| spells))
     };
     assert_eq!(
@@ -122,17 +122,14 @@ fn an_outage_from_before_the_warden_is_only_noticed_unless_systemd_dates_it() {
 }
 
 #[test]
-fn a_listed_problem_has_the_start_and_the_end_that_its_source_knows() {
+fn a_listed_problem_has_the_start_that_its_source_knows() {
     let failed = ListedProblem { since_ms: Some(0), is_start_known: true, ..listed("unit_failed", None, None) };
-    let runs_again = ListedProblem { is_ending: true, ..failed.clone() };
 
     let mut bench = Bench::new();
-    bench.run(600).list([failed.clone()]).run(100);
+    bench.run(600).list([failed]).run(100);
     assert_eq!((bench.last_since(), bench.open[0].0.span.is_only_noticed), (0, false));
 
-    bench.list([runs_again.clone()]).run(100).list([failed]).run(100).list([runs_again]).run(300).list([]).run(20);
-    assert_eq!(bench.ended_ms, 900_000);
-
+    bench.list([]).run(20);
     bench.list([listed("disk_low", None, Some("/srv"))]).run(100);
     assert!(bench.open[0].0.span.is_only_noticed);
 }

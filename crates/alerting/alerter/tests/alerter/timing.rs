@@ -166,21 +166,6 @@ fn a_copy_of_the_datastore_is_one_page_and_no_warning_about_a_stop_follows() {
 }
 
 #[test]
-fn a_stop_explains_a_subject_for_an_hour_and_is_then_a_daily_warning_until_the_unit_is_held_or_disabled() {
-    let answers: [fn(&mut SubjectFacts); 2] =
-        [|db| db.is_held = true, |db| db.health = SubjectHealth::Stopped { is_own_stop: false }];
-    for answer in answers {
-        let stop = |db: &mut SubjectFacts| db.health = SubjectHealth::Stopped { is_own_stop: true };
-        let mut bench = Bench::new();
-        bench.with("db", stop).run(HOUR - 1).recovers("db").run(1).with("db", stop).run(26 * HOUR);
-        assert_eq!(bench.last_since(), HOUR);
-
-        bench.with("db", answer).run(HOUR);
-        assert_eq!(bench.sent, ["7200 still_stopped", "93600 still_stopped", "97210 end of still_stopped"]);
-    }
-}
-
-#[test]
 fn a_listed_problem_is_repeated_with_its_first_start_and_a_recurrence_gets_its_whole_wait() {
     let stopped = || [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
     let mut bench = Bench::new();
@@ -203,17 +188,6 @@ fn a_problem_that_comes_and_goes_pages_only_if_it_is_there_most_of_the_time() {
         }
         assert_eq!(bench.sent.len(), pages);
     }
-}
-
-#[test]
-fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
-    let mut bench = Bench::new();
-    bench.misses(&[("a", 0, 1)]).run(290).misses(&[("b", 280, 1)]).run(280).misses(&[("a", 560, 2)]).run(200);
-    assert_eq!(bench.misses(&[]).run(230).sent, NOTHING);
-
-    bench.misses(&[("a", 980, 3)]).run(60);
-    assert_eq!(bench.last_since(), 980);
-    assert_eq!(bench.misses(&[]).run(20).sent, ["1000 fleet_stale", "1070 end of fleet_stale"]);
 }
 
 #[test]

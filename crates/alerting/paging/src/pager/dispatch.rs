@@ -188,7 +188,7 @@ fn present_headline(open: &PageMessage, problems: &[Problem]) -> Option<String> 
         return Some(open.text.headline.clone());
     }
 
-    let is_paged = |problem: &&Problem| problem.to_listed_problem().is_some_and(|listed| listed.topic == open.topic);
+    let is_paged = |problem: &&Problem| problem.page_topic().as_ref() == Some(&open.topic);
     problems.iter().find(is_paged).map(|problem| PageText::from_problem(problem).headline)
 }
 

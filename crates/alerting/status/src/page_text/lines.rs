@@ -80,7 +80,7 @@ impl PageText {
     /// Lays the page out in lines for a phone: the headline with its error, the evidence, the repairs, the steps, and
     /// the cause's name. Fields that would add nothing there are left out.
     pub fn lines(&self, layout: PageLayout<'_>) -> Vec<String> {
-        let (headline, mut fields) = self.headline_and_fields(layout.cause);
+        let (headline, mut fields) = self.headline_and_fields();
         let error = take_error(&mut fields);
         let error = error.as_ref();
         let find_field = |label: &str| fields.iter().find(|field| field.label == label);
@@ -113,20 +113,10 @@ impl PageText {
     }
 
     /// The headline without its error, and all fields.
-    pub(super) fn headline_and_fields(&self, cause: Option<Cause>) -> (String, Vec<PageField>) {
+    pub(super) fn headline_and_fields(&self) -> (String, Vec<PageField>) {
         if let Some(HeadlineParts { state, why, fields }) = &self.parts {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             return (format!("{state}{why}"), [&fields[..], &self.fields].concat());
-        }
-
-        // The fleet process sends its advice after the first sentence of its alert.
-        if cause.is_some_and(|cause| cause.reporter() == zeta_bft_causes::Reporter::Fleet)
-            && let Some((alert, advice)) = self.headline.split_once(". ")
-        {
-            return (
-                alert.to_owned(),
-                [&[PageField::new(LineLabel::NextStep.as_str(), advice)], &self.fields[..]].concat(),
-            );
         }
         (self.headline.clone(), self.fields.clone())
     }

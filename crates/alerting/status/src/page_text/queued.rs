@@ -7,11 +7,10 @@ use crate::problems::Problem;
 use crate::response::node::{self, PageConcern};
 use zeta_bft_alerter::{DuePage, PageTrigger};
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::warden::facts::WardenFacts;
 
 impl PageText {
     /// Writes the text with which `page` is queued.
-    pub fn from_due_page(page: &DuePage, overview: &NodeOverview, facts: &WardenFacts, now_ms: u64) -> Self {
+    pub fn from_due_page(page: &DuePage, overview: &NodeOverview, now_ms: u64) -> Self {
         let cause = page.topic.cause;
         let dated = |problem| Problem {
             since_ms: Some(page.span.since_ms),
@@ -19,7 +18,7 @@ impl PageText {
             ..problem
         };
 
-        match node::find_page_concern(page, cause, overview, facts, now_ms) {
+        match node::page_concern(page, overview, now_ms) {
             PageConcern::Problem(problem) => Self::from_problem(&dated(problem)),
             PageConcern::Subject(problem) => Self::from_subject_problem(
                 Problem { earlier_spells: page.span.earlier_spells, ..dated(problem) },

@@ -32,7 +32,7 @@ struct StormEntry<'a> {
 
 impl<'a> StormEntry<'a> {
     fn new(JoinedPage { name, cause, text }: JoinedPage<'a>) -> Self {
-        let (headline, mut fields) = text.headline_and_fields(Some(cause));
+        let (headline, mut fields) = text.headline_and_fields();
         let error = take_error(&mut fields).map(|field| field.text);
         Self { name, cause, statement: statement(&headline, name), headline, error }
     }

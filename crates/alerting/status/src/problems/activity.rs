@@ -7,12 +7,12 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::activity::{self, FailedPushes, HumanRequest};
-use zeta_bft_published::pause::{Pause, read_pauses};
+use zeta_bft_published::pause::Pause;
 use zeta_bft_published::staffing;
 use zeta_bft_untrusted::safe_line;
 
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
-    let mut problems = Vec::from_iter(read_pauses(&node.paths).iter().map(|(name, pause)| pause_notice(name, pause)));
+    let mut problems = Vec::new();
     for (name, activity) in
         activity::read_all(&node.paths, members(&node.policy), staffing::count_posts(&node.policy) > 0)
     {
@@ -30,7 +30,7 @@ pub fn members(policy: &Policy) -> impl Iterator<Item = &PersonaId> {
     })
 }
 
-fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
+pub fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
     let until = pause.until_ms.map(|ms| format!(" until {}", rfc3339_s(ms / 1000))).unwrap_or_default();
     let reason = pause.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let text = safe_line(&format!("{name} is paused by {}{until}{reason}", pause.by));

@@ -45,7 +45,7 @@ fn paged_directories(paths: &Paths) -> Vec<&Path> {
 }
 
 /// One error for each full file system, and a notice for each persona whose files are filling one.
-pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
+pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let by_mount_point: BTreeMap<_, _> =
         find_full_disks(&node.paths).map(|disk| (disk.problem_key(), disk.to_problem())).collect();
     by_mount_point.into_values().chain(growth::problems(node)).collect()

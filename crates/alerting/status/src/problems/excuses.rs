@@ -3,7 +3,6 @@
 use super::{Problem, Severity};
 use crate::prospect::pending::{next_step, pending_phrase};
 use crate::site::LocalSetup;
-use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::PendingWork;
@@ -13,11 +12,11 @@ use zeta_bft_settings::duration::human_duration;
 
 /// One warning for each working subject whose reload or queued job has exceeded its limit.
 ///
-/// `problem_starts` has the problems that the alerter knows. Those stay listed even within the limit, because a new
+/// `is_open` tells the problems that the log has as open. Those stay listed even within the limit, because a new
 /// warden times each reload or job from its own start.
 pub(crate) fn problems(
     facts: &WardenFacts,
-    problem_starts: &BTreeMap<Topic, u64>,
+    is_open: impl Fn(&Topic) -> bool,
     setup: &LocalSetup,
     to_unix_ms: impl Fn(Timestamp) -> u64,
 ) -> Vec<Problem> {
@@ -41,8 +40,7 @@ pub(crate) fn problems(
         let problem =
             Problem { is_explained_by_warden: true, key: Some(key.to_owned()), since_ms, ..problem.with_subject(name) };
 
-        let is_listed =
-            pending_work.is_overdue(facts.at) || problem_starts.contains_key(&problem.to_listed_problem()?.topic);
+        let is_listed = pending_work.is_overdue(facts.at) || is_open(&problem.page_topic()?);
         is_listed.then_some(problem)
     };
     facts.subjects.iter().filter(|subject| subject.health.is_up()).filter_map(subject_problem).collect()

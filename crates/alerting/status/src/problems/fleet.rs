@@ -1,15 +1,17 @@
 //! The fleet layer's problems on this node, each with its next step.
 //!
-//! They are warnings, and do not page from the list. The fleet process reports its alerts, because it knows about
-//! fleet holds and about the pages of other nodes.
+//! They are warnings. Only the fleet process's silence and its alerts page, because it knows about fleet holds and about
+//! the pages of other nodes.
 
 use super::{Problem, Severity, SurveyedNode};
+use crate::site::LocalSetup;
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 use std::time::Duration;
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::warden::facts::WardenFacts;
-use zeta_bft_core::protocol::warden::gate::FleetCause;
+use zeta_bft_core::protocol::types::millis;
+use zeta_bft_core::protocol::warden::facts::{FleetFacts, WardenFacts};
+use zeta_bft_core::protocol::warden::gate::{FleetAlert, NodeAbsence};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -30,6 +32,8 @@ pub const SLOT_ADVICE: &str = "The slot is freed once k3s is healthy there. If t
 pub(crate) const SILENT_PROCESS: &str = "the fleet process is silent, so a running k3s cannot be restarted";
 /// How long the fleet process may be silent, or unable to reach etcd, before the node counts as degraded.
 const DEGRADED_AFTER: Duration = Duration::from_secs(15);
+/// A node that keeps going missing pages at this absence, however short that is.
+const FREQUENT_ABSENCES: u32 = 3;
 const MAX_FILE_BYTES: u64 = 1024;
 
 /// Why this node's own etcd member is down.
@@ -98,36 +102,64 @@ pub(super) fn member_down_problem(node: &SurveyedNode) -> Option<Problem> {
     Some(fleet_problem(Cause::FleetEtcdMember, text, fault.next_step()))
 }
 
-/// The problems that stop, or may soon stop, this node from getting a slot, according to the fleet process's reports.
-/// Those that are already `listed` are left out.
-pub(crate) fn reported_problems(facts: &WardenFacts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
-    let Some(fleet) = &facts.fleet else { return Vec::new() };
-    let problem = |alert, text: &str| fleet_problem(alert, text.to_owned(), next_step(alert, on_systemd));
-    if facts.at >= fleet.reported_at + DEGRADED_AFTER {
-        return vec![problem(Cause::FleetProcess, SILENT_PROCESS)];
+/// Adds the problems that the fleet process's reports show. An alert takes the place of the sign of its cause that is
+/// `listed` already.
+pub(crate) fn add_reported_problems(listed: &mut Vec<Problem>, facts: &WardenFacts, setup: &LocalSetup, now_ms: u64) {
+    let Some(fleet) = &facts.fleet else { return };
+    if is_silent(facts, fleet) {
+        let next_step = next_step(Cause::FleetProcess, setup.on_systemd);
+        let since_ms = now_ms.saturating_sub(millis(facts.at.saturating_since(fleet.reported_at)));
+        let problem = Problem::new(Cause::FleetProcess, Severity::Warning, SILENT_PROCESS, next_step);
+        listed.push(Problem { is_due_to_hold: facts.is_all_held, ..problem.with_start(Some(since_ms)) });
+        return;
     }
 
-    let mut problems = Vec::new();
     if facts.at >= fleet.reachable_at + DEGRADED_AFTER {
         let text = "the fleet's etcd cannot be used, so a running k3s cannot be restarted";
-        problems.push(problem(Cause::FleetUnreachable, text));
+        listed.push(fleet_problem(Cause::FleetUnreachable, text.to_owned(), UNREACHABLE_ADVICE));
     }
-
-    let serious = fleet
-        .alerts
-        .iter()
-        .filter(|alert| matches!(alert.cause, FleetCause::Breaker | FleetCause::EtcdMember | FleetCause::EtcdAlarm));
-    problems.extend(serious.map(|alert| problem(alert.cause.into(), &alert.text).with_start(alert.since_ms)));
-
-    let is_listed = |new: &Problem| listed.iter().any(|old| old.cause == new.cause && old.key == new.key);
-    problems.retain(|problem| !is_listed(problem));
-    problems
+    for alert in fleet.alerts.iter().filter_map(|alert| alert_problem(alert, setup, now_ms)) {
+        listed.retain(|sign| sign.cause != Cause::Fleet || sign.key.as_deref() != Some(alert.cause.as_str()));
+        listed.push(alert);
+    }
 }
 
-/// A warning about the fleet. Its key is the alert's cause, except that a silent fleet process has none.
+fn is_silent(facts: &WardenFacts, fleet: &FleetFacts) -> bool {
+    facts.at >= fleet.reported_at + DEGRADED_AFTER
+}
+
+/// Whether the fleet process has reported that the problem with this `cause` is over, or the node has left the fleet.
+pub(super) fn has_cleared(facts: &WardenFacts, cause: Cause) -> bool {
+    let Some(fleet) = &facts.fleet else { return true };
+    let Some(cleared) = &fleet.cleared else { return false };
+    !is_silent(facts, fleet)
+        && (cause == Cause::FleetProcess || cleared.iter().any(|cleared| cause == (*cleared).into()))
+}
+
+/// The problem for an alert of the fleet process. `None` if the alert is only about nodes that may be back soon.
+fn alert_problem(alert: &FleetAlert, setup: &LocalSetup, now_ms: u64) -> Option<Problem> {
+    let is_worth_paging = |absence: &&NodeAbsence| {
+        let lasted = Duration::from_millis(now_ms.saturating_sub(absence.since_ms));
+        absence.count >= FREQUENT_ABSENCES || lasted >= setup.fleet_wait
+    };
+    let missing: Vec<_> = alert.absences.iter().filter(is_worth_paging).collect();
+    if missing.is_empty() && !alert.absences.is_empty() {
+        return None;
+    }
+
+    // The fleet process sends its advice after the first sentence.
+    let cause = alert.cause.into();
+    let (text, advice) = alert.text.split_once(". ").unwrap_or((&alert.text, next_step(cause, setup.on_systemd)));
+    Some(Problem {
+        since_ms: missing.iter().map(|absence| absence.since_ms).min().or(alert.since_ms),
+        affected_items: missing.iter().map(|absence| format!("{} {}", absence.node, absence.first_ms)).collect(),
+        ..Problem::new(cause, Severity::Warning, text, advice)
+    })
+}
+
+/// A warning about the fleet that does not page. Its key is the cause of the alert that may follow.
 fn fleet_problem(cause: Cause, text: String, next_step: &str) -> Problem {
-    let key = (cause != Cause::FleetProcess).then(|| cause.to_string());
-    Problem { key, ..Problem::new(Cause::Fleet, Severity::Warning, text, next_step) }
+    Problem { key: Some(cause.to_string()), ..Problem::new(Cause::Fleet, Severity::Warning, text, next_step) }
 }
 
 fn next_step(cause: Cause, on_systemd: bool) -> &'static str {
@@ -136,10 +168,6 @@ fn next_step(cause: Cause, on_systemd: bool) -> &'static str {
             "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`."
         }
         Cause::FleetProcess => "Start `zeta-bft fleet serve`, with the same --dir.",
-        Cause::FleetUnreachable => UNREACHABLE_ADVICE,
-        Cause::FleetBreaker => BREAKER_ADVICE,
-        Cause::FleetEtcdMember => MEMBER_ADVICE,
-        Cause::FleetEtcdAlarm => &ALARM_ADVICE,
         _ => "See `zeta-bft fleet`.",
     }
 }

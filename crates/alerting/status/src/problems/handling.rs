@@ -5,28 +5,27 @@ use zeta_bft_alerter::{ListedProblem, Topic};
 use zeta_bft_causes::{Attention, Cause};
 
 impl Problem {
-    /// The problem as a fact for the alerter. `None` if it does not page from the list.
-    pub fn to_listed_problem(&self) -> Option<ListedProblem> {
-        // The pages of these kinds were released without a reason.
-        let omits_reason = matches!(
-            self.cause,
-            Cause::Configuration | Cause::PostsUnstaffed | Cause::FewVendors | Cause::Post | Cause::Fleet
-        );
-        let topic = Topic {
+    /// The topic under which this problem pages from the list. `None` if it does not.
+    pub fn page_topic(&self) -> Option<Topic> {
+        Some(Topic {
             cause: self.page_cause()?,
             // A warning about a k3s node is listed under k3s, but its page is about the node.
             subject: if self.cause.is_k3s_warning() { None } else { self.subject.clone() },
-            reason: if omits_reason { None } else { self.key.clone() },
-        };
+            reason: if self.cause.has_one_page() { None } else { self.key.clone() },
+        })
+    }
+
+    /// The problem at position `index` of its list, as a fact for the alerter.
+    fn to_listed_problem(&self, index: usize) -> Option<ListedProblem> {
         Some(ListedProblem {
-            topic,
+            index,
+            topic: self.page_topic()?,
             subject: self.subject.clone(),
             key: self.key.clone(),
             affected_items: self.affected_items.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
             is_start_known: self.is_start_known,
-            is_ending: self.is_ending,
             is_due_to_hold: self.is_due_to_hold,
             is_normal_at_start: self.is_normal_at_start,
         })
@@ -37,12 +36,17 @@ impl Problem {
     pub fn page_cause(&self) -> Option<Cause> {
         // The alerter has a subject's health from the protocol core.
         if self.cause.is_health() {
-            return None;
+            return self.pages_as;
         }
 
         let own = self.cause.page_cause(self.severity == Severity::Notice).filter(|cause| *cause != Cause::Other);
         own.or((self.severity == Severity::Error).then_some(Cause::Other))
     }
+}
+
+/// Those of `problems` that may page, as facts for the alerter.
+pub fn listed_for_alerter(problems: &[Problem]) -> Vec<ListedProblem> {
+    problems.iter().enumerate().filter_map(|(index, problem)| problem.to_listed_problem(index)).collect()
 }
 
 /// The attention that a problem needs, unless its source knows better.

@@ -2,7 +2,6 @@
 
 use super::{Problem, Severity};
 use crate::site::LocalSetup;
-use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
@@ -12,10 +11,10 @@ use zeta_bft_settings::platform::current_platform;
 
 /// One warning for each job that no longer starts or does not end.
 ///
-/// `problem_starts` has the problems that the alerter knows. Those stay listed until the job is seen to work.
+/// `is_open` tells the problems that the log has as open. Those stay listed until the job is seen to work.
 pub(crate) fn problems(
     facts: &WardenFacts,
-    problem_starts: &BTreeMap<Topic, u64>,
+    is_open: impl Fn(&Topic) -> bool,
     setup: &LocalSetup,
     to_unix_ms: impl Fn(Timestamp) -> u64,
 ) -> Vec<Problem> {
@@ -26,7 +25,7 @@ pub(crate) fn problems(
         }
 
         let problem = stalled_job_problem(job, trouble, setup).with_start(job.runs.trouble_since().map(&to_unix_ms));
-        let is_listed = trouble.is_some() || problem_starts.contains_key(&problem.to_listed_problem()?.topic);
+        let is_listed = trouble.is_some() || is_open(&problem.page_topic()?);
         is_listed.then_some(problem)
     };
     facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(job_problem).collect()

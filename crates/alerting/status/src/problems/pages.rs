@@ -1,15 +1,15 @@
 //! Reports undelivered pages.
 
-use super::{Problem, Severity, SurveyedNode};
+use super::{Problem, Severity};
 use zeta_bft_causes::Cause;
-use zeta_bft_core::wire::v1::PageBacklog;
+use zeta_bft_core::wire::v1::{PageBacklog, UndeliveredPages};
 use zeta_bft_host::dates::parse_unix_ms;
 
 const FIX_DESTINATION: &str = "Fix the destination, then run `zeta-bft test-page` to retry at once.";
 
 /// One error for each destination that has undelivered pages.
-pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
-    node.undelivered.destinations.iter().map(backlog_problem).collect()
+pub(crate) fn problems(undelivered: &UndeliveredPages) -> Vec<Problem> {
+    undelivered.destinations.iter().map(backlog_problem).collect()
 }
 
 fn backlog_problem(backlog: &PageBacklog) -> Problem {

@@ -12,7 +12,10 @@ fn workload_warning(key: &str) -> problems::Problem {
 fn each_warning_has_its_own_start_time() {
     let tracker = tracker();
     let since = |keys: &[&str], unix_ms: u64| -> Vec<u64> {
-        tracker.set_warnings(keys.iter().copied().map(workload_warning).collect());
+        tracker.set_warnings(AgentWarnings {
+            about_subjects: keys.iter().copied().map(workload_warning).collect(),
+            ..Default::default()
+        });
         tracked(&tracker, &all_well(), now(), unix_ms).problems.iter().filter_map(|found| found.since_ms).collect()
     };
     assert_eq!(since(&["web"], 1000), [1000]);
@@ -24,7 +27,7 @@ fn each_warning_has_its_own_start_time() {
 fn a_warning_degrades_the_node_but_no_subject() {
     let tracker = tracker();
     let before = tracked(&tracker, &all_well(), now(), 0);
-    tracker.set_warnings(vec![workload_warning("web")]);
+    tracker.set_warnings(AgentWarnings { about_subjects: vec![workload_warning("web")], ..Default::default() });
     let warned = tracked(&tracker, &all_well(), now(), 0);
     assert_eq!(
         (before.has_only_warnings(), warned.has_only_warnings(), warned.status_text()),

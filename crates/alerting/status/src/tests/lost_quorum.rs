@@ -13,7 +13,7 @@ fn without_quorum() -> WardenView {
 }
 
 #[test]
-fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
+fn a_lost_quorum_and_its_agents_keep_their_own_starts() {
     let agent = |name: &str, health| SubjectFacts {
         name: subject(&format!("{name}/agent")),
         kind: SubjectKind::Agent(persona(name)),
@@ -26,17 +26,19 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 
     let tracker = tracker();
     set_facts(&tracker, WardenFacts { subjects, ..WardenFacts::default() });
-    tracker.set_page_state(zeta_bft_alerter::PageState {
-        problem_starts: [
-            (Topic { subject: Some("lior/agent".into()), ..Topic::for_node(Cause::StillStopped) }, 1000),
-            (Topic::for_node(Cause::NoQuorum), 2000),
-        ]
-        .into(),
-        ..Default::default()
-    });
+    let open = [(Topic::for_node(Cause::NoQuorum), 2000)].into();
+    tracker.set_pager_state(PagerState { open, ..Default::default() }, 9000);
+    let mut only_lior = all_well();
+    only_lior.personas[0].live = false;
+    tracked(&tracker, &only_lior, now() + tracker::START_LIMIT, 3000);
 
     let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.cause, it.since_ms));
-    let wanted = [(Cause::NoQuorum, Some(2000)), (Cause::Agent, Some(1000)), (Cause::Agent, Some(9000))];
+    let wanted = [
+        (Cause::NoQuorum, Some(2000)),
+        (Cause::Agent, Some(3000)),
+        (Cause::Agent, Some(9000)),
+        (Cause::Stopped, Some(3000)),
+    ];
     assert_eq!(Vec::from_iter(starts), wanted);
 }
 
@@ -67,9 +69,10 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
         severity,
         span: zeta_bft_outages::OutageSpan::unbroken(5000),
         has_other_cause: false,
+        problem_index: None,
         needs_person: true,
     };
-    let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000).to_string();
+    let text = page_text::PageText::from_due_page(&page, &overview, 9000).to_string();
     assert_eq!(text.matches("lior's agent does not report").count(), 1, "{text}");
     assert!(text.contains("| Repair: no repair until more agents can vote |"), "{text}");
 }
@@ -84,8 +87,7 @@ fn a_lost_quorum_has_the_next_steps_of_two_agents_and_points_to_the_rest() {
             policy.subjects.insert(subject(&format!("{name}/agent")), agent);
         }
 
-        let tracker = ProblemTracker::new(LocalSetup::from_policy(Some(&policy), true), now());
-        tracker.set_surveyed_problems(Vec::new());
+        let tracker = tracker_for(LocalSetup::from_policy(Some(&policy), true));
         let step = after_start(&tracker, view).problems.remove(0).next_step.unwrap();
         ["restart lior-", "restart otto-", "restart vera-", "zeta-bft status"].map(|part| step.contains(part))
     };

@@ -82,15 +82,15 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
         };
 
         let facts = WardenFacts { at: now(), fleet: Some(fleet), ..WardenFacts::default() };
-        Vec::from_iter(
-            problems::fleet::reported_problems(&facts, &[], true).into_iter().map(|it| it.key.unwrap_or(it.text)),
-        )
+        let mut listed = Vec::new();
+        problems::fleet::add_reported_problems(&mut listed, &facts, &LocalSetup::default(), 0);
+        Vec::from_iter(listed.iter().map(|problem| (problem.cause, problem.page_cause().is_some())))
     };
 
-    assert_eq!(listed(14, 14, &[]), [""; 0]);
-    assert_eq!(listed(15, 15, &[]), [problems::fleet::SILENT_PROCESS]);
-    assert_eq!(listed(0, 15, &[]), ["fleet_unreachable"]);
-    assert_eq!(listed(0, 0, &[FleetCause::Stale, FleetCause::EtcdAlarm]), ["fleet_etcd_alarm"]);
+    assert_eq!(listed(14, 14, &[]), []);
+    assert_eq!(listed(15, 15, &[]), [(Cause::FleetProcess, true)]);
+    assert_eq!(listed(0, 15, &[]), [(Cause::Fleet, false)]);
+    assert_eq!(listed(0, 15, &[FleetCause::Unreachable]), [(Cause::FleetUnreachable, true)]);
 }
 
 #[test]
@@ -104,11 +104,9 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     }
     facts.subjects[0] = SubjectFacts { health: facts::SubjectHealth::Works, outage: None, ..facts.subjects[0].clone() };
     log.observe(zeta_bft_outages::ClockReading { boot: now(), unix_ms: 600_000 }, &facts);
-    tracker.set_facts(facts, &log);
-    tracker.set_page_state(zeta_bft_alerter::PageState {
-        open_outages: [("otto".into(), 60_000)].into(),
-        ..Default::default()
-    });
+    tracker.facts.replace((facts, log));
+    let page = Topic { subject: Some("otto".into()), ..Topic::for_node(Cause::StillDown) };
+    tracker.set_pager_state(PagerState { open: [(page, 60_000)].into(), ..Default::default() }, 600_000);
 
     let overview = tracked(&tracker, &all_well(), now(), 1_080_000);
     let text = "otto works now, but its alert is not yet resolved: it was down for 9 min of the last 17 min";

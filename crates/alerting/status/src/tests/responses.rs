@@ -58,8 +58,9 @@ fn a_repair_is_announced_only_while_it_is_possible() {
             has_disk_trouble: false,
             now: now(),
         };
-        let overview =
-            tracker.overview(view_without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
+        let (facts, log) = &*tracker.facts.borrow();
+        let shown = view_without_status(view, at, |_| aborts.then(|| aborted.clone()));
+        let overview = tracker.overview(&CoreSnapshot::new(now(), shown, view.clone(), facts.clone(), log), at, 0);
         let Problem { repair, next_step, .. } = overview.health_or_repair_problem("otto").unwrap().clone();
         format!("{}. {}", repair.unwrap_or_default(), next_step.unwrap())
     };
@@ -162,9 +163,10 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
             severity,
             span: zeta_bft_outages::OutageSpan::unbroken(5000),
             has_other_cause: false,
+            problem_index: None,
             needs_person: false,
         };
-        let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000);
+        let text = page_text::PageText::from_due_page(&page, &overview, 9000);
 
         let field = |label| text.fields.iter().find(|field| field.label == label).map(|field| field.text.clone());
         let listed = [problem.repair.clone(), Some(action.to_owned()), problem.next_step.clone()];

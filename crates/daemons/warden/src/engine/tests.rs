@@ -82,7 +82,7 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
             disk_trouble: false,
         },
         backend: Arc::new(Silent::default()),
-        pager: Pager::new().0,
+        snapshots: watch::Sender::default(),
         journal: None,
         bytes_until_compaction: 1,
         receipts: Receipts::default(),
@@ -90,10 +90,10 @@ fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
         metrics,
         health: DaemonHealth::starting(),
         task_results: returns,
-        tracker: ProblemTracker::new(zeta_bft_status::site::LocalSetup::default(), clock::now()),
+        tracker: ProblemTracker::default(),
         refused_processes: zeta_bft_net::grpc::refusals::RefusedProcesses::default(),
         outages: OutageKeeper::new(Default::default(), Default::default()),
-        forecasts: crate::forecasts::K3sForecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
+        forecasts: watch::channel(Forecasts::new()).1,
     };
 
     let boot = BootId::default();

@@ -156,7 +156,6 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     let warden = |paths: &Paths| zeta_bft_status::problems::SurveyedNode {
         paths: paths.clone(),
         policy: load(paths).unwrap().policy,
-        undelivered: zeta_bft_core::wire::v1::UndeliveredPages::default(),
     };
     let after = |seconds, warden: &_| {
         let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
@@ -175,8 +174,7 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
     let node = Node::new();
     let paths = &node.paths;
     let policy = load(paths).unwrap().policy;
-    let warden =
-        zeta_bft_status::problems::SurveyedNode { paths: paths.clone(), policy, undelivered: Default::default() };
+    let warden = zeta_bft_status::problems::SurveyedNode { paths: paths.clone(), policy };
     let otto = PersonaId::new("otto").unwrap();
     let wrapper = Daemon::Wrapper(otto.clone());
     let start = || {

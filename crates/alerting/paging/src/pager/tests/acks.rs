@@ -71,6 +71,7 @@ fn a_return_stays_acknowledged_only_with_the_same_cause() {
             severity: Warning,
             span: zeta_bft_outages::OutageSpan::unbroken(40_000),
             has_other_cause,
+            problem_index: None,
             needs_person: false,
         };
         bench.at(50).queue_page(&page, "db is down".into());
@@ -107,6 +108,7 @@ fn page_on(topic: Topic, why: PageTrigger) -> DuePage {
         severity: Warning,
         span: zeta_bft_outages::OutageSpan::unbroken(0),
         has_other_cause: false,
+        problem_index: None,
         needs_person: false,
     }
 }
@@ -140,7 +142,7 @@ fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
     let problem = |kind| Problem::new(kind, Severity::Error, "", "");
     let disk = Problem { key: Some("/srv".into()), ..problem(Cause::Disk) };
     let units = Problem { affected_items: vec!["a.service".into(), "b.service".into()], ..problem(Cause::UnitFailed) };
-    let listed = [disk, units].map(|problem| problem.to_listed_problem().unwrap());
+    let listed = zeta_bft_status::problems::listed_for_alerter(&[disk, units]);
 
     let mut bench = Bench::new();
     for topic in listed.iter().map(|it| &it.topic) {

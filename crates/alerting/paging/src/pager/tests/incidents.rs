@@ -55,6 +55,7 @@ impl Bench {
                 severity,
                 span: zeta_bft_outages::OutageSpan::unbroken(since_ms),
                 has_other_cause: false,
+                problem_index: None,
                 needs_person: false,
             },
             text,
@@ -180,10 +181,8 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 
     let mut sent = Vec::new();
     for (second, problem) in (0..).zip(each_second) {
-        let node = NodeFacts {
-            listed_problems: problem.iter().filter_map(Problem::to_listed_problem).collect(),
-            ..NodeFacts::default()
-        };
+        let listed_problems = zeta_bft_status::problems::listed_for_alerter(problem.as_slice());
+        let node = NodeFacts { listed_problems, ..NodeFacts::default() };
         for notice in alerter.step(
             now(second),
             AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &node },
@@ -226,7 +225,7 @@ fn a_slow_boot_a_hold_a_shared_vendor_and_a_brief_vendor_outage_send_no_page_abo
 }
 
 #[test]
-fn pages_about_posts_stay_open_until_the_posts_are_staffed() {
-    let list = [(1000, posts(3, 2, 0, 1)), (500, posts(0, 0, 0, 0)), (500, posts(0, 0, 3, 0)), (100, None)];
-    assert_eq!(notices_for(&list), ["900 few_vendors", "1010 posts_unstaffed", "2010 end", "2060 end"]);
+fn each_shortage_of_posts_has_its_own_wait() {
+    let list = [(1000, posts(3, 2, 0, 1)), (500, posts(0, 0, 0, 0)), (500, posts(0, 0, 3, 0))];
+    assert_eq!(notices_for(&list), ["900 few_vendors", "1010 posts_unstaffed"]);
 }

@@ -92,7 +92,15 @@ impl World {
         let trigger = if self.open.insert(name.into()) { PageTrigger::First } else { PageTrigger::Repeat };
         let span = OutageSpan::unbroken(0);
         let severity = PageSeverity::Critical;
-        let page = DuePage { topic: topic(name), trigger, severity, span, has_other_cause: false, needs_person: true };
+        let page = DuePage {
+            topic: topic(name),
+            trigger,
+            severity,
+            span,
+            has_other_cause: false,
+            problem_index: None,
+            needs_person: true,
+        };
 
         let error = format!("\"error {} {}\"", name.replace('-', "_"), "in the configuration ".repeat(6));
         let text =

@@ -44,12 +44,15 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     sent.restore(Timestamp::ZERO, spool.alerts);
     let mut alerter =
         Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), memory);
-    assert!(alerter.page_state().open_outages["crasher"] < start * 1000);
+    let crasher = open.iter().find(|topic| topic.outage_subject() == Some("crasher")).unwrap();
+    assert!(alerter.paged_start_ms(crasher).unwrap() < start * 1000);
 
+    let ends = open.iter().map(|topic| (topic.clone(), start * 1000)).collect();
+    let node = zeta_bft_alerter::NodeFacts { ends, ..Default::default() };
     for second in start..start + 200 {
         for notice in alerter.step(
             now(second),
-            AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &Default::default() },
+            AlerterFacts { warden: &Default::default(), downtimes: &Default::default(), node: &node },
         ) {
             let Notice::Resolved { topics, .. } = notice else { panic!("{notice:?}") };
             assert!(topics.iter().all(|topic| open.remove(topic)), "{topics:?}");

@@ -128,13 +128,13 @@ impl Example {
 
     pub(super) fn page(&self) -> (Cause, PageText) {
         let facts = WardenFacts { subjects: vec![self.facts.clone()], ..WardenFacts::default() };
-        let (page, now_ms) = first_page(&facts);
+        let (page, now_ms) = first_page(&facts, &[]);
         let page = DuePage { span: zeta_bft_outages::OutageSpan { earlier_spells: self.earlier, ..page.span }, ..page };
         let cause = page.topic.cause;
 
         let site = LocalSetup::from_policy(Some(&self.policy), true);
         let overview = self.overview(&facts, &site, now_ms);
-        let queued = PageText::from_due_page(&page, &overview, &facts, now_ms);
+        let queued = PageText::from_due_page(&page, &overview, now_ms);
 
         let overview = NodeOverview::decode(overview.encode());
         let NodeOverview { view, problems, .. } = &overview;
@@ -173,9 +173,8 @@ impl Example {
     }
 
     pub(super) fn overview(&self, facts: &WardenFacts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
-        let tracker = ProblemTracker::new(site.clone(), Timestamp::ZERO);
+        let tracker = ProblemTracker::new(site.clone(), Default::default(), Timestamp::ZERO);
         tracker.set_surveyed_problems(self.others.clone());
-        tracker.set_facts(facts.clone(), &crate::tests::log_of(facts, now_ms));
 
         let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
         let view = zeta_bft_core::fixture::assessed(&view, &self.policy);
@@ -191,12 +190,14 @@ impl Example {
             outcome: "ok".into(),
             ..ActionView::default()
         });
-        tracker.overview(view_without_status(&view, at, |_| last.clone()), &view, at, now_ms)
+        let shown = view_without_status(&view, at, |_| last.clone());
+        let log = crate::tests::log_of(facts, now_ms);
+        tracker.overview(&crate::snapshot::CoreSnapshot::new(now(), shown, view, facts.clone(), &log), at, now_ms)
     }
 }
 
-/// The first page about these facts, and its Unix time in milliseconds.
-pub(super) fn first_page(facts: &WardenFacts) -> (DuePage, u64) {
+/// The first page about these facts and this list, and its Unix time in milliseconds.
+pub(super) fn first_page(facts: &WardenFacts, listed: &[Problem]) -> (DuePage, u64) {
     let at =
         |second: u64| ClockReading { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
     let settings =
@@ -204,9 +205,10 @@ pub(super) fn first_page(facts: &WardenFacts) -> (DuePage, u64) {
     let mut alerter = Alerter::new(settings, at(0));
 
     let mut log = zeta_bft_outages::OutageLog::resume(Default::default(), Default::default(), now());
+    let node = NodeFacts { listed_problems: crate::problems::listed_for_alerter(listed), ..NodeFacts::default() };
     let page_at = |second| {
         log.observe(at(second), facts);
-        let facts = alerter::AlerterFacts { warden: facts, downtimes: &log.downtimes(), node: &NodeFacts::default() };
+        let facts = alerter::AlerterFacts { warden: facts, downtimes: &log.downtimes(), node: &node };
         let Notice::Page(page) = alerter.step(at(second), facts).pop()? else { return None };
         Some((page, at(second).unix_ms))
     };

@@ -4,9 +4,7 @@ use super::example::{Example, START_MS};
 use crate::problems::{Problem, excuses};
 use crate::response::details::{QuorumFinding, SubjectDetails};
 use crate::site::LocalSetup;
-use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_alerter::Topic;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, PendingWork, Reason, UnitContext, UnitState};
@@ -40,26 +38,25 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
     ]
 }
 
-fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
+fn warning_after(minutes: u64, is_open: bool) -> Option<Problem> {
     let example = Example::working("shop").with(pending_for(PendingWork::Reload, 0));
     let facts = WardenFacts {
         at: now() + Duration::from_mins(minutes),
         subjects: vec![example.facts],
         ..WardenFacts::default()
     };
-    excuses::problems(&facts, known, &LocalSetup::from_policy(Some(&example.policy), true), |_| 0).pop()
+    excuses::problems(&facts, |_| is_open, &LocalSetup::from_policy(Some(&example.policy), true), |_| 0).pop()
 }
 
 #[test]
 fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_paged_it() {
-    assert_eq!(warning_after(9, &BTreeMap::new()), None);
+    assert_eq!(warning_after(9, false), None);
 
-    let warning = warning_after(10, &BTreeMap::new()).unwrap();
+    let warning = warning_after(10, false).unwrap();
     assert_eq!(warning.text, "shop has been reloading for over 10 min, and gets no repair until that ends");
     assert_eq!(warning.page_cause(), Some(Cause::Stalled));
 
-    let known = [(warning.to_listed_problem().unwrap().topic, 0)].into();
-    assert_eq!(warning_after(0, &known), Some(warning));
+    assert_eq!(warning_after(0, true), Some(warning));
 }
 
 #[test]
@@ -78,7 +75,7 @@ fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
             ..WardenFacts::default()
         };
         let problems = example.overview(&facts, &LocalSetup::default(), START_MS).problems;
-        let listed = problems.iter().find_map(Problem::to_listed_problem).unwrap();
+        let listed = crate::problems::listed_for_alerter(&problems).remove(0);
         assert_eq!((listed.since_ms, listed.is_start_known), expected);
     }
 }

@@ -1,6 +1,6 @@
-//! The pages of the gallery that are no subject's outage, and that no listed problem explains.
+//! The pages of the gallery that are no subject's outage, and that the protocol core's facts show.
 
-use super::example::{Example, first_page};
+use super::example::{Example, START_MS, first_page};
 use crate::page_text::PageText;
 use crate::site::LocalSetup;
 use std::time::Duration;
@@ -18,14 +18,13 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, (Cause, PageText))>
     let cases = [
         ("a write to the journal hangs", WardenFacts { journal_fault: stalled, ..none() }),
         ("systemd does not answer", WardenFacts { blindness: Some(Blindness::NoUnitStates), ..none() }),
-        ("too few agents vote", WardenFacts { blindness: Some(Blindness::TooFewVoters), ..none() }),
         ("most subjects seem down", WardenFacts { is_mass_accused: true, ..none() }),
         ("one agent disagrees", WardenFacts { dissents: vec![(persona("otto"), subject("shop"))], ..none() }),
-        ("the fleet process is silent", of_fleet(Vec::new())),
+        ("the fleet process is silent", WardenFacts { at: now() + Duration::from_secs(15), ..of_fleet(Vec::new()) }),
         ("a node of the fleet is silent", of_fleet(vec![silent_node()])),
     ];
     let working = cases.into_iter().map(|(title, facts)| (title, page(&Example::working("shop"), &facts)));
-    working.chain([("a service stays stopped", of_stop())])
+    working.chain([("too few agents vote", of_lost_quorum()), ("a service stays stopped", of_stop())])
 }
 
 /// The fleet process words its alerts itself. This text is constructed.
@@ -46,6 +45,11 @@ fn of_fleet(alerts: Vec<FleetAlert>) -> WardenFacts {
     }
 }
 
+fn of_lost_quorum() -> (Cause, PageText) {
+    let example = Example::working("shop").with(|it| it.view.vendors_live = 1);
+    page(&example, &WardenFacts { blindness: Some(Blindness::TooFewVoters), ..WardenFacts::default() })
+}
+
 fn of_stop() -> (Cause, PageText) {
     let mut example = Example::failing("shop", FaultClass::Operator, Reason::Stopped);
     example.facts.health = SubjectHealth::Stopped { is_own_stop: true };
@@ -55,7 +59,7 @@ fn of_stop() -> (Cause, PageText) {
 }
 
 fn page(example: &Example, facts: &WardenFacts) -> (Cause, PageText) {
-    let (page, now_ms) = first_page(facts);
-    let overview = example.overview(facts, &LocalSetup::from_policy(Some(&example.policy), true), now_ms);
-    (page.topic.cause, PageText::from_due_page(&page, &overview, facts, now_ms))
+    let overview = example.overview(facts, &LocalSetup::from_policy(Some(&example.policy), true), START_MS);
+    let (page, now_ms) = first_page(facts, &overview.problems);
+    (page.topic.cause, PageText::from_due_page(&page, &overview, now_ms))
 }

@@ -24,7 +24,7 @@ use super::facts::{NextAction, RepairObstacle, Restraint, RetryOutlook, SubjectF
 use super::gate::FleetCause;
 use super::*;
 use crate::alerter::{self, Alerter, Notice, Topic};
-use crate::causes::{Cause, PageSeverity};
+use crate::causes::Cause;
 use crate::outages::{ClockReading, OutageLog};
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, SchedulerState};

@@ -236,7 +236,6 @@ impl Bench {
                     let about = topic.subject.as_ref().and_then(|name| facts.subject(name));
                     match (topic.cause, about) {
                         (Cause::NoVote, Some(agent)) => self.voteless.push(agent.name.clone()),
-                        (Cause::NoQuorum, None) => {}
                         (cause, _) => {
                             self.pages.push(cause.as_str());
                             self.paged = about.cloned();
@@ -248,6 +247,10 @@ impl Bench {
                 Notice::Diagnosis(_) => {}
             }
         }
+    }
+
+    pub(super) fn has_damaged_journal(&self) -> bool {
+        matches!(self.warden.facts().journal_fault, Some(facts::JournalFault::Damaged(_)))
     }
 
     pub(super) fn is_open(&self, cause: &str, about: Option<&str>) -> bool {
@@ -262,25 +265,6 @@ impl Bench {
 
     pub(super) fn facts(&self, name: &str) -> SubjectFacts {
         self.warden.facts_with_forecasts(&self.forecasts).subject(name).expect("it is configured").clone()
-    }
-
-    /// Replaces the warden with `next`, as a restart does. The open alerts stay.
-    pub(super) fn replace_warden(&mut self, next: Self) {
-        let alerts = self.open_alerts.iter().map(|topic| alerter::OpenAlert {
-            topic: topic.clone(),
-            severity: PageSeverity::Critical,
-            paged_ms: next.wall_ms,
-            since_ms: None,
-            is_outage: true,
-            needs_person: true,
-            diagnosis: None,
-        });
-
-        let settings = alerter::AlerterSettings { timing: next.policy.timing, ..Default::default() };
-        let now = ClockReading { boot: next.now, unix_ms: next.wall_ms };
-        let alerter = Alerter::resume(settings, now, alerts.collect(), self.alerter.memory());
-        let outages = OutageLog::resume(self.outages.record().clone(), next.policy.timing, next.now);
-        *self = Self { alerter, outages, open_alerts: self.open_alerts.clone(), ..next };
     }
 
     pub(super) fn carry_out(&mut self, effects: Vec<WardenEffect>) {

@@ -3,7 +3,6 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::warden::gate::{FleetAlert, FleetReport};
 
 const OTTO: Option<&str> = Some("otto");
 const K3S: Option<&str> = Some("k3s");
@@ -115,11 +114,6 @@ fn observe_mode_does_not_page_on_one_vote_or_an_answered_challenge() {
 #[test]
 fn pages_about_disputed_down_reports_resolve_after_recovery() {
     let hang = FaultClass::Hang;
-    let accuse_all = |bench: &mut Bench| {
-        bench.heartbeat("lior", &[("otto", hang), ("otto/agent", hang), ("vera", hang), ("vera/agent", hang)]);
-        bench.heartbeat("vera", &[("otto", hang), ("otto/agent", hang), ("lior", hang), ("lior/agent", hang)]);
-    };
-    resolves(Bench::new(), "mass_accusation", None, accuse_all, no_fix);
     resolves(Bench::new(), "no_quorum", OTTO, |bench| bench.heartbeat("lior", &[("otto", hang)]), no_fix);
 }
 
@@ -231,36 +225,12 @@ fn hung_disk() -> Bench {
 }
 
 #[test]
-fn pages_about_the_journal_resolve_after_recovery() {
-    resolves(damaged_journal(), "journal", None, no_fix, |bench| bench.replace_warden(Bench::new()));
-    resolves(hung_disk(), "journal_waits", None, no_fix, Bench::unstall);
-}
-
-#[test]
-fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
+fn pages_about_a_wait_for_the_fleet_resolve_after_recovery() {
     let in_fleet = || {
         let mut bench = with_k3s();
         bench.warden.join_fleet(0);
         bench
     };
-    let report = |bench: &mut Bench, report| {
-        bench.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
-    };
-    resolves(in_fleet(), "fleet_process", None, no_fix, |bench| report(bench, FleetReport::default()));
-    for alert in FleetCause::ALL.iter().copied() {
-        let raise = |bench: &mut Bench| {
-            report(
-                bench,
-                FleetReport {
-                    alerts: vec![FleetAlert { cause: alert, text: "t".into(), since_ms: None, absences: Vec::new() }],
-                    ..FleetReport::default()
-                },
-            );
-        };
-        let clear = |bench: &mut Bench| report(bench, FleetReport { cleared: vec![alert], ..FleetReport::default() });
-        resolves(in_fleet(), alert.as_str(), None, raise, clear);
-        resolves(in_fleet(), alert.as_str(), None, raise, |bench| bench.replace_warden(Bench::new()));
-    }
     for (cause, reason) in [("fleet_wait", Reason::ProbeFailed), ("fleet_certificate", Reason::CertificateEnds)] {
         let broken = |bench: &mut Bench| bench.accuse_k3s(FaultClass::Broken, reason);
         resolves(in_fleet(), cause, K3S, broken, no_fix);
@@ -286,19 +256,14 @@ fn the_warden_reports_an_outage_if_it_loses_the_journal_the_quorum_or_systemd() 
 }
 
 #[test]
-fn one_dissenting_agent_is_a_warning_about_that_agent_and_no_outage() {
-    let dissent = |bench: &mut Bench| {
+fn one_dissenting_agent_is_a_fact_about_that_agent_and_no_outage() {
+    let mut bench = with_tunnel(Mode::Act);
+    for _ in 0..800 {
+        bench.tick(500 * MS);
         bench.heartbeat("lior", &[("tunnel", FaultClass::Broken)]);
         ["otto", "vera"].iter().for_each(|agent| bench.heartbeat(agent, &[]));
-    };
-    let outlast_every_wait = |bench: &mut Bench| {
-        for _ in 0..800 {
-            bench.tick(500 * MS);
-            dissent(bench);
-        }
-        assert_eq!(bench.pages, ["dissent"]);
-    };
-    resolves(with_tunnel(Mode::Act), "dissent", Some("lior/agent"), dissent, outlast_every_wait);
+    }
+    assert_eq!((bench.warden.facts().dissents, bench.pages), (vec![(persona("lior"), subject("tunnel"))], vec![]));
 }
 
 #[test]

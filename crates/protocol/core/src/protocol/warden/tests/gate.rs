@@ -179,13 +179,13 @@ fn a_long_wait_for_the_fleets_permission_keeps_the_votes_and_pages_once() {
 }
 
 #[test]
-fn a_silent_fleet_process_causes_a_page_and_fleet_alerts_are_rate_limited() {
+fn the_fleet_processs_last_report_is_a_fact() {
     let mut bench = in_fleet();
     bench.pass(61 * S);
-    for _ in 0..2 {
-        bench.report(stale());
-    }
-    assert_eq!(bench.pages, ["fleet_process", "fleet_stale"]);
+    bench.report(stale());
+
+    let fleet = bench.warden.facts().fleet.unwrap();
+    assert_eq!((fleet.reported_at, fleet.alerts, fleet.cleared), (bench.now, stale().alerts, Some(Vec::new())));
 }
 
 #[test]
@@ -198,23 +198,6 @@ fn a_fleet_override_is_recorded_before_the_repair_and_allows_one_restart() {
     let record = bench.records.iter().find(|(at, _)| *at == seq).map(|(_, record)| record);
     assert!(matches!(record, Some(Record::Operator { reason, .. }) if reason == "fleet override: etcd is down"));
     assert!(bench.override_slot("again").is_none());
-}
-
-#[test]
-fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
-    let mut bench = in_fleet();
-    let mut report_for = |seconds, report: FleetReport| {
-        for _ in 0..seconds {
-            bench.tick(S);
-            bench.report(report.clone());
-        }
-        bench.is_open("fleet_stale", None)
-    };
-
-    assert!(report_for(1, stale()));
-    assert!(report_for(30, FleetReport::default()));
-    assert!(report_for(30, FleetReport { cleared: vec![FleetCause::Breaker], ..FleetReport::default() }));
-    assert!(!report_for(11, FleetReport { cleared: vec![FleetCause::Stale], ..FleetReport::default() }));
 }
 
 #[test]

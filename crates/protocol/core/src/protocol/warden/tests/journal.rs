@@ -107,7 +107,7 @@ fn an_interrupted_repair_of_a_removed_subject_is_closed_at_the_next_start() {
 }
 
 #[test]
-fn an_unfinished_intent_signed_by_another_key_pauses_repairs_and_pages() {
+fn an_unfinished_intent_signed_by_another_key_pauses_repairs() {
     let mut bench = Bench::new();
     bench.on_act = |_, _| {};
     bench.crash_and_certify("otto");
@@ -118,7 +118,7 @@ fn an_unfinished_intent_signed_by_another_key_pauses_repairs_and_pages() {
         RecoveredJournal { open_intents: vec![open], instance: WardenInstance(1), ..RecoveredJournal::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert!(bench.warden.kernel.journal().damage.is_some());
-    assert_eq!(bench.pages, ["journal"]);
+    assert!(bench.has_damaged_journal());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_damaged_journal_pauses_all_repairs_and_is_not_appended_to() {
     bench.tick(S);
     assert_eq!(bench.state("otto"), StateName::Held);
     assert!(bench.acts.is_empty() && bench.records.is_empty());
-    assert_eq!(bench.pages, ["journal"]);
+    assert!(bench.has_damaged_journal());
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_journal_rollback_is_detected_after_other_records_replace_the_lost_receipt()
     assert_eq!(behind.state("vera"), StateName::Healthy, "known receipts do not indicate a rollback");
     behind.step(WardenInput::SavedReceiptSubmitted(lost));
     assert_eq!(behind.state("vera"), StateName::Held);
-    assert!(behind.pages.contains(&"journal"));
+    assert!(behind.has_damaged_journal());
 }
 
 /// Re-signs a receipt with a different journal position.
@@ -212,14 +212,14 @@ fn an_unknown_receipt_proves_a_journal_rollback_only_if_newer_than_the_oldest_ke
 
 /// A disk can hang without an error. Until it recovers, no record is written and so no repair runs.
 #[test]
-fn a_stuck_journal_write_pages_the_operator() {
+fn a_stuck_journal_write_is_a_fact_while_it_lasts() {
     let mut bench = Bench::new();
     bench.stalled = true;
     bench.crash_and_certify("otto");
     bench.tick(9 * S);
-    assert_eq!((bench.acts.len(), bench.pages.as_slice()), (0, [].as_slice()));
+    assert_eq!((bench.acts.len(), bench.warden.facts().journal_fault), (0, None));
     bench.tick(S);
-    assert_eq!(bench.pages, ["journal_waits"]);
+    assert_eq!(bench.warden.facts().journal_fault, Some(facts::JournalFault::Stalled(10 * S)));
     while !bench.waiting.is_empty() {
         let input = bench.waiting.remove(0);
         bench.step(input);
@@ -228,11 +228,10 @@ fn a_stuck_journal_write_pages_the_operator() {
     bench.tick(20 * S);
     assert!(bench.warden.journal_trouble().is_none());
     bench.accuse("otto", FaultClass::Crash);
-    assert_eq!((bench.acts.len(), bench.pages.len()), (1, 1));
-    // That page is resolved, so a second stall pages again.
+    assert_eq!(bench.acts.len(), 1);
+
     bench.stalled = true;
     bench.order_later(OperatorOrder::Hold { subject: None, until: None });
     bench.tick(10 * S);
     assert!(bench.warden.journal_trouble().is_some());
-    assert_eq!(bench.pages, ["journal_waits"; 2]);
 }

@@ -82,5 +82,5 @@ fn a_receipt_that_could_not_be_read_back_pauses_all_repairs_and_is_not_written()
 
     bench.crash_and_certify("otto");
     assert_eq!((bench.records.len(), bench.acts.len()), (written, 0));
-    assert_eq!(bench.pages[0], "journal");
+    assert!(bench.has_damaged_journal());
 }

@@ -525,17 +525,13 @@ fn a_stopped_or_quarantined_agent_raises_no_missing_vote_page() {
 }
 
 #[test]
-fn an_agent_with_a_different_policy_cannot_vote_and_causes_a_page() {
+fn an_agent_with_a_different_policy_cannot_vote() {
     let mut bench = Bench::new();
     Arc::make_mut(&mut bench.policy).digest = Digest::sha256(b"as it was before");
-    bench.pass(301 * S);
+    bench.pass(10 * S);
     assert_eq!(
         (bench.warden.view(bench.now).vendors_live, bench.facts("otto/agent").vote),
         (0, Some(facts::VoteStatus::Missing))
     );
-    assert_eq!(
-        Vec::from_iter(&bench.open_alerts),
-        [&Topic::for_node(Cause::NoQuorum)],
-        "one page stands for all three"
-    );
+    assert_eq!(bench.warden.facts().blindness, Some(facts::Blindness::TooFewVoters));
 }

@@ -546,7 +546,7 @@ fn the_no_quorum_page_is_not_sent_when_most_subjects_are_reported_down() {
         all.iter().for_each(|name| bench.accuse(name, FaultClass::Hang));
         bench.tick(500 * MS);
     }
-    assert!(bench.pages.contains(&"mass_accusation") && !bench.pages.contains(&"no_quorum"), "{:?}", bench.pages);
+    assert!(bench.warden.facts().is_mass_accused && !bench.pages.contains(&"no_quorum"), "{:?}", bench.pages);
 }
 
 /// A quorum keeps forming but no repair runs, because the process is blocked on disk or the node is in observe mode.
