@@ -483,7 +483,7 @@ lior: failing.
   Exit:      status 1
   Ticks:     the last one failed; last success 25 min ago; one has been running for 4 s
   Action:    a person must act
-  Next step: If this lasts, see the output of `zeta-bft up --verbose`.
+  Next step: If this lasts, see the output of `zeta-bft up`.
 
 Last lines of its log
   loading plugins

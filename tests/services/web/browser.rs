@@ -78,6 +78,16 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", features);
     }
 
+    pub fn set_time_zone(&mut self, zone: &str) {
+        self.call("Emulation.setTimezoneOverride", json!({ "timezoneId": zone }));
+    }
+
+    /// The text of each element that matches `selector`.
+    pub fn texts(&mut self, selector: &str) -> Vec<String> {
+        let texts = self.eval(&format!("[...document.querySelectorAll({selector:?})].map(e => e.innerText)"));
+        serde_json::from_value(texts).unwrap()
+    }
+
     pub fn remove_colour(&mut self) {
         self.call("Emulation.setEmulatedVisionDeficiency", json!({ "type": "achromatopsia" }));
     }
@@ -104,7 +114,8 @@ impl Browser {
     }
 
     pub fn eval(&mut self, expression: &str) -> Value {
-        let answer = self.call("Runtime.evaluate", json!({ "expression": expression, "returnByValue": true }));
+        let answer = self
+            .call("Runtime.evaluate", json!({ "expression": expression, "returnByValue": true, "awaitPromise": true }));
         assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
         answer["result"]["value"].clone()
     }

@@ -1,10 +1,11 @@
-//! Tests the content of the status page in a browser.
+//! Tests the content of the status page in a browser. All data comes from a running node.
 
 use crate::browser::Browser;
 use crate::stage::{address, committee, full_committee, http, pid};
 use rustix::process::Signal;
+use std::process::Command;
 use testkit::etcd::Etcd;
-use testkit::local::{Node, wait_until};
+use testkit::local::{Node, stays_true, wait_until};
 use testkit::process::kill;
 
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>";
@@ -54,9 +55,11 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let browser = &mut open(&node);
     browser.await_text("#summary", "Healthy");
     browser.await_text("#subjects", "otto ok up up up idle");
-    browser.await_text("#source", "Confirmed by the node's coordinator · live");
+    browser.await_text("#source", "Confirmed by the warden · live");
     browser.await_text("#ticks tbody", "ok");
-    browser.await_text("#figures", "Repairs on");
+    browser.await_text("#figures", "Personas 3 ok");
+    browser.await_text("#figures", "3 of 3 a repair needs 2, so 1 may drop out Repairs on");
+    assert_eq!(browser.texts("header dfn"), ["subject", "persona", "agent", "vendor", "quorum", "warden", "page"]);
     assert_eq!(browser.text("#events"), "", "good ticks take no row");
     assert!(green_elements(browser) > 0);
     assert_eq!((browser.text("#posts-summary"), browser.text("#fleet-summary")), Default::default());
@@ -77,8 +80,9 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let error = format!("Error: Cannot find module {MARKUP} {SECRET} {}", "x".repeat(120));
     std::fs::write(node.file("error-otto"), error).unwrap();
     browser.await_text("#summary", "otto: failing");
-    browser.await_text("#problems", "' explain otto");
-    browser.await_text("#notices", "' release --all");
+    browser.await_text("#figures", "Repairs off everything is held");
+    browser.await_text("#problems", " explain otto");
+    browser.await_text("#notices", " release --all");
     browser.await_text("#notices", &format!("until released: `a` {MARKUP} [masked]"));
     browser.await_text("#ticks details:nth-child(2) summary", "otto failed");
     assert_eq!(browser.eval("document.querySelectorAll('main img, main script').length"), 0);
@@ -92,11 +96,15 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
         std::fs::write(node.file(&format!("error-{persona}")), "Invalid API key. Please run /login").unwrap();
     }
     browser.await_text("#summary", "no persona can work");
-    browser.await_text("#figures", "0 of 3");
+    browser.await_text("#figures", "Personas 1 failing, 2 blocked");
     browser.await_text("#summary.error strong", "otto: failing");
     browser.await_text("#problems article.warning:first-child", "otto: failing");
     browser.await_text("#problems article:first-child", "It is held by ");
     assert_fits_a_phone(browser, "none-works-phone");
+    browser.emulate(390, "light");
+    let is_on_first_screen = "document.querySelector('#problems h3').getBoundingClientRect().bottom < innerHeight";
+    assert_eq!(browser.eval(is_on_first_screen), true);
+    browser.emulate(1000, "light");
 
     // Suspend the agent that serves the status page. The page must then mark its data as stale. The hold placed above
     // keeps the warden from restarting the agent.
@@ -110,7 +118,7 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let warden = Stopped::new(node.child(&["warden"]).unwrap());
     browser.await_text("#summary", "Warden unreachable: nothing is repaired See the output of zeta-bft ");
     browser.await_text("#problems article.error", "the warden does not answer, so nothing is repaired");
-    assert!(browser.text("#source").starts_with("Unconfirmed: only what lior's"));
+    assert!(browser.text("#source").starts_with("Unconfirmed: only what lior's agent"));
     assert!(!browser.text("main").contains("no vote") && browser.text("#figures").is_empty());
     browser.await_text("#bars", "otto not known");
     assert_eq!(green_elements(browser), 0);
@@ -120,6 +128,8 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
 
     let agents = ["otto", "vera"].map(|persona| Stopped::new(node.child(&["agent", persona]).unwrap()));
     browser.await_text("#summary", "Quorum lost: nothing can be repaired 1 of 3 vendors can vote");
+    browser.await_text("#figures", "Personas 3 unknown");
+    browser.await_text("#figures", "Repairs off");
     browser.screenshot("lost");
     drop(agents);
 
@@ -148,7 +158,7 @@ fn the_page_shows_the_posts_and_the_fleet() {
     assert_fits_a_phone(browser, "posts-and-fleet-phone");
 
     // Only `fleet release` ends a fleet hold, so the status page must not suggest `release --all`.
-    browser.await_text("main", "' fleet release");
+    browser.await_text("main", " fleet release");
     assert!(!browser.text("main").contains("release --all"));
     node.run(&["fleet", "release"]);
     wait_until("the hold has ended", || !node.run(&["status"]).text.contains("held by the fleet"));
@@ -185,91 +195,96 @@ fn an_undelivered_page_is_shown() {
     assert!(status().contains(r#""status":"degraded""#));
 }
 
-/// Only systemd keeps a persona off on purpose, so the browser gets a real document with constructed fields.
 #[test]
-fn the_headline_and_its_asides_are_drawn_as_given_and_personas_that_are_off_get_no_row() {
+fn a_card_shows_what_was_tried_and_its_commands_work_as_pasted() {
     let node = committee("");
     let browser = &mut open(&node);
-    browser.await_text("#subjects", "otto ok");
+    std::fs::write(node.file("error-otto"), "Error: the widget store is sealed").unwrap();
+    browser.await_text("#problems", " release otto");
+    browser.await_text("#problems", "Triedrestart");
+    assert!(node.run(&["status"]).text.contains("Tried:     restart"));
+    browser.await_text("#figures", "Repairs limited not for otto");
+    assert_eq!(browser.eval("getComputedStyle(document.querySelector('#problems code')).userSelect"), "all");
+    browser.screenshot("tried");
 
-    let mut status: serde_json::Value =
-        serde_json::from_str(&http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body)
-            .unwrap();
-    let title = format!("shop: failing: {MARKUP} {}", "x".repeat(80));
-    status["headline"] = serde_json::json!({ "tone": "error", "title": title, "text": "Run `zeta-bft status`." });
-    status["fleet_alert"] = "node-3 is silent".into();
-    status["dir"] = serde_json::Value::Null;
-    status["asides"] = ["3 personas are off"].into();
-    status["problems"] = serde_json::json!([
-        { "severity": "error", "text": "shop: failing", "is_off": false },
-        { "severity": "notice", "text": "otto: stopped", "is_off": true },
-    ]);
-    for subject in status["subjects"].as_array_mut().unwrap() {
-        subject["is_off"] = (!subject["name"].as_str().unwrap().ends_with("/agent")).into();
+    let mut outputs = String::new();
+    for command in browser.texts("main code") {
+        let ran = Command::new("/bin/sh").args(["-c", &command]).env_clear().env("PATH", "/none").output().unwrap();
+        // `explain` exits with 1 for a subject that fails.
+        assert!(matches!(ran.status.code(), Some(0 | 1)) && ran.stderr.is_empty(), "{command}: {ran:?}");
+        outputs += &String::from_utf8_lossy(&ran.stdout);
     }
-    browser.eval(&format!("void (window.fetch = async () => Response.json({status}))"));
+    assert!(outputs.contains("Error:\n  Error: the widget store is sealed"), "{outputs}");
 
-    browser.await_text(
-        "#summary.error",
-        &format!("{title} Run sudo zeta-bft status. node-3 is silent 3 personas are off"),
-    );
-    assert_eq!(browser.text("#summary .warning"), "node-3 is silent");
-    assert_eq!(browser.text("#problems"), "shop: failing");
-    assert_eq!(browser.eval("document.querySelectorAll('#subjects tbody tr').length"), 3, "only the agents have rows");
-    assert_eq!(browser.eval("document.querySelectorAll('#summary img').length"), 0);
-
-    assert_fits_a_phone(browser, "headline-phone");
-    browser.emulate(390, "light");
-    assert_eq!(
-        browser.eval("document.querySelector('#problems h3').getBoundingClientRect().bottom < innerHeight"),
-        true
-    );
+    let installed = "import('./dom.js').then((dom) => dom.pasteable('systemctl unmask a && zeta-bft apply', null))";
+    assert_eq!(browser.eval(installed), "sudo systemctl unmask a && sudo zeta-bft apply");
     assert_eq!(browser.errors, [""; 0]);
 }
 
-/// Only systemd has services, k3s and reboots, so the browser gets a real document with constructed entries.
 #[test]
-fn a_service_k3s_and_a_reboot_are_drawn_with_local_times_and_commands_that_work_as_pasted() {
+fn a_reason_is_shown_as_written_and_the_end_of_its_hold_in_local_time() {
+    const REASON: &str = "upgrade 14:00-15:00 UTC, from 2027-01-02T03:04:05Z";
+
     let node = committee("");
     let browser = &mut open(&node);
-    browser.await_text("#subjects", "otto ok");
+    browser.set_time_zone("Asia/Kolkata");
+    node.ask(&["hold", "otto", "--for", "1h", "--reason", REASON]);
+    browser.await_text("#notices h3", REASON);
+    browser.await_text("#summary", REASON);
 
-    let body = http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
-    let mut status: serde_json::Value = serde_json::from_str(&body).unwrap();
-    status["dir"] = serde_json::Value::Null;
-    status["problems"] = serde_json::json!([
-        { "severity": "error", "action": "needed", "subject": "shop", "text": "shop: failing", "tried": "4 restarts",
-          "next_step": "Run `journalctl -u shop.service`." },
-        { "severity": "error", "action": "not_yet", "subject": "k3s", "text": "k3s: failing",
-          "changes": { "what": "k3s was upgraded at 2027-01-02T03:04:05Z", "way_back": "Run `zeta-bft runbooks`." } },
-        { "severity": "notice", "action": "none", "text": "otto is idle" },
-    ]);
-    status["boots"] = serde_json::json!([
-        { "at_ms": status["at_ms"], "is_unclean": true, "text": "The node rebooted", "command": "journalctl -r" },
-    ]);
-    let repair =
-        serde_json::json!({ "at": "2027-01-02T03:04:05Z", "subject": "shop", "action": "restart", "voters": [] });
-    status["repairs"] = vec![repair; 13].into();
-    let skipped = serde_json::json!([{ "result": "skipped", "ended_ms": 0, "cost_usd": null }]);
-    status["personas_ticks"] = ["lior", "otto"]
-        .map(|name| serde_json::json!({ "persona": name, "running_ms": null, "ticks": skipped }))
-        .to_vec()
-        .into();
-    browser.eval(&format!("void (window.fetch = async () => Response.json({status}))"));
+    let view: serde_json::Value = serde_json::from_str(&node.run(&["quorum", "--json"]).text).unwrap();
+    let until: jiff::Timestamp = view["holds"][0]["until"].as_str().unwrap().parse().unwrap();
+    let in_kolkata = until + jiff::SignedDuration::from_mins(330);
+    browser.await_text("#notices", "Until");
+    let line = browser.texts("#notices p").into_iter().find(|line| line.starts_with("Until")).unwrap();
+    assert!(line.contains(&in_kolkata.strftime(" %H:%M:").to_string()), "{line} is not {until}");
+    assert_eq!(browser.errors, [""; 0]);
+}
 
-    browser.await_text("#problems", "Tried4 restarts Next stepRun sudo journalctl -u shop.service.");
-    browser.await_text("#problems", "Way backRun sudo zeta-bft runbooks.");
-    assert!(!browser.text("#problems").contains("05Z") && !browser.text("#problems").contains("idle"));
-    assert_eq!(browser.text("#notices"), "otto is idle");
-    browser.await_text("#outages", "The node rebooted sudo journalctl -r");
-    browser.await_text("#events", "Older repairs are left out");
+#[test]
+fn a_paused_persona_is_not_shown_as_working() {
+    let node = committee("");
+    let browser = &mut open(&node);
+    node.ask(&["pause", "--all", "--for", "1h"]);
+    browser.await_text("#summary.paused", "Paused: lior, otto, vera");
+    browser.await_text("#notices", "Until");
+    assert!(!browser.text("body").contains("Every subject is working"));
+    browser.screenshot("paused");
+
+    node.ask(&["resume", "--all"]);
+    browser.await_text("#summary.healthy", "Every subject is working");
+    assert_eq!(browser.errors, [""; 0]);
+}
+
+#[test]
+fn skipped_ticks_are_listed_and_a_table_stays_as_the_reader_left_it() {
+    let node = Node::new("node-1", "");
+    std::fs::create_dir_all(node.paths.conf_d()).unwrap();
+    std::fs::write(node.paths.conf_d().join("when.toml"), "[personas.lior]\nwhen = ['/bin/false']\n").unwrap();
+    let node = node.started();
+    let browser = &mut open(&node);
     browser.await_text("#ticks tbody tr", "skipped");
-    assert_eq!(browser.eval("getComputedStyle(document.querySelector('#problems code')).userSelect"), "all");
+    browser.await_text("#notices", "lior is idle");
+    assert_eq!(browser.text("#problems"), "");
 
     browser.eval("document.querySelectorAll('#ticks summary')[1].click()");
-    testkit::local::stays_true(2, "the table stays open", || {
+    stays_true(2, "the table stays open", || {
         browser.eval("document.querySelectorAll('#ticks details')[1].open") == true
     });
-    assert_fits_a_phone(browser, "service-k3s-reboot-phone");
     assert_eq!(browser.errors, [""; 0]);
+}
+
+#[test]
+fn the_timeline_leaves_older_repairs_out() {
+    let node = committee("[policy.drill]\nenabled = true\n");
+    let browser = &mut open(&node);
+    for repairs in 1..=13 {
+        let persona = ["lior", "otto", "vera"][repairs % 3];
+        wait_until("the persona works", || node.run(&["quorum", persona]).code == 0);
+        kill(pid(&node, persona), Signal::KILL);
+        wait_until("it is repaired", || node.ask(&["history", "--json"]).lines().count() >= repairs);
+    }
+
+    browser.await_text("#events", "Older repairs are left out");
+    assert_eq!(browser.texts("#events time").len(), 12);
 }

@@ -56,11 +56,6 @@ fn record(now: u64) -> Value {
             "boots": [power_cut], "subjects": { "lior": lior, "otto": quiet, "otto/agent": agent, "vera": quiet } })
 }
 
-fn texts(browser: &mut Browser, selector: &str) -> Vec<String> {
-    let texts = browser.eval(&format!("[...document.querySelectorAll({selector:?})].map(e => e.innerText)"));
-    serde_json::from_value(texts).unwrap()
-}
-
 fn started_with_record() -> Node {
     let mut node = committee("");
     node.process = None;
@@ -80,7 +75,7 @@ fn the_bars_show_outages_repairs_and_unrecorded_time_with_failing_subjects_first
     let node = started_with_record();
     let browser = &mut open(&node);
     browser.await_text("#bars", "lior up 93.");
-    browser.await_text("#bars", "% up · 60 min down · 2 repairs · 2 h held or stopped · 6 h not recorded");
+    browser.await_text("#bars", "% up · 60 min down · 2 repairs · 2 h paused, held or stopped · 6 h not recorded");
     browser.await_text("#bars", "otto up 100% up · 6 h not recorded");
     assert_eq!(browser.eval("document.querySelectorAll('#bars .bar').length"), 3, "agents have no bar");
 
@@ -93,7 +88,7 @@ fn the_bars_show_outages_repairs_and_unrecorded_time_with_failing_subjects_first
 
     choose_hours(browser, 1);
     browser.await_text("#bars", "min not recorded");
-    let times = texts(browser, "#bars .bar:first-child .clock span");
+    let times = browser.texts("#bars .bar:first-child .clock span");
     assert!(times.len() >= 5 && times.iter().all(|time| time.len() == 5 && time.ends_with('0')), "{times:?}");
     assert!(!browser.text("#bars").contains("repair"));
     browser.screenshot("uptime-hour");
@@ -116,7 +111,7 @@ fn the_list_has_the_outages_and_reboots_of_the_chosen_range_newest_first() {
     let browser = &mut open(&node);
     browser.await_text("#outages li:first-child", " · paged · restart: did not help");
     assert_eq!(
-        texts(browser, "#outages b"),
+        browser.texts("#outages b"),
         [
             "lior down for 60 min: the process exited",
             "the node booted without a clean shutdown, after a gap of at most 6 h 0 min"
@@ -127,9 +122,9 @@ fn the_list_has_the_outages_and_reboots_of_the_chosen_range_newest_first() {
     assert_eq!(browser.text("#outages"), "No outage was recorded in this range.");
 
     choose_hours(browser, 720);
-    assert_eq!((texts(browser, "#outages b").len(), browser.text("#all-outages").as_str()), (20, "Show all 26"));
+    assert_eq!((browser.texts("#outages b").len(), browser.text("#all-outages").as_str()), (20, "Show all 26"));
     browser.eval("document.querySelector('#all-outages').click()");
-    assert_eq!(texts(browser, "#outages b")[25], "otto/agent down for 3 min in 3 outages: the process exited");
+    assert_eq!(browser.texts("#outages b")[25], "otto/agent down for 3 min in 3 outages: the process exited");
     assert_eq!(browser.errors, [""; 0]);
 }
 

@@ -10,7 +10,7 @@ mod row;
 mod table;
 
 pub use attention::Attention;
-pub use row::{DEFAULT_CALM, EndEvidence, PageRow, PageSeverity, RepeatPace, Reporter};
+pub use row::{DEFAULT_CALM, EndEvidence, PageRow, PageSeverity, RepairLimit, RepeatPace, Reporter};
 pub use table::{Cause, ERROR_WAIT, MAX_DISAGREEMENT, VENDOR_WAIT};
 
 use row::Paging;
@@ -59,6 +59,11 @@ impl Cause {
     /// Whether a problem with this cause leaves every subject and the committee working.
     pub const fn leaves_working(self) -> bool {
         self.row().leaves_working
+    }
+
+    /// What it does to repairs while it is listed for the whole node.
+    pub const fn repair_limit(self) -> Option<RepairLimit> {
+        self.row().repair_limit
     }
 
     /// The causes that pages have.

@@ -66,6 +66,17 @@ pub struct PageRow {
     pub calm: Duration,
 }
 
+/// What a problem of the whole node does to its repairs. The tightest limit comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RepairLimit {
+    /// Nothing is repaired, for the reason given.
+    Off(&'static str),
+    /// The warden is starting, and does not yet list what would limit them.
+    NotKnownYet,
+    CrashesOnly,
+    NoFleetSlots,
+}
+
 #[derive(Clone, Copy)]
 pub(crate) enum Paging {
     Never,
@@ -87,6 +98,7 @@ pub(crate) struct Row {
     pub(crate) has_one_page: bool,
     /// Whether it leaves every subject and the committee working.
     pub(crate) leaves_working: bool,
+    pub(crate) repair_limit: Option<RepairLimit>,
 }
 
 /// It has no page. If it is listed as an error, it pages as [`Cause::Other`].
@@ -98,6 +110,7 @@ pub(crate) const NO_PAGE: Row = Row {
     attention: None,
     has_one_page: false,
     leaves_working: false,
+    repair_limit: None,
 };
 
 pub(crate) const fn pages_as(cause: Cause) -> Row {
@@ -143,6 +156,10 @@ impl Row {
 
     pub(crate) const fn leaves_working(self) -> Self {
         Self { leaves_working: true, ..self }
+    }
+
+    pub(crate) const fn repairs(self, limit: RepairLimit) -> Self {
+        Self { repair_limit: Some(limit), ..self }
     }
 
     pub(crate) const fn from(self, reporter: Reporter) -> Self {

@@ -2,6 +2,7 @@
 
 use super::Attention::{IfItLasts, IfUnintended, Needed, NotNeeded};
 use super::EndEvidence::{Staffed, SubjectWorks, Warden};
+use super::RepairLimit::{CrashesOnly, NoFleetSlots, NotKnownYet, Off};
 use super::RepeatPace::{Daily, Hourly};
 use super::Reporter::{Fleet, K3sCheck, NodeWatch, SubjectCheck};
 use super::row::{NO_PAGE, Row, critical, outage, pages_as, warning};
@@ -57,18 +58,19 @@ causes! {
     PagerDown = "pager_down" => NO_PAGE;
     /// A file system that zeta-bft or a persona writes to is full. A notice says what is filling one.
     Disk = "disk_full" => critical(seconds(10)).unless_notice();
-    Journal = "journal" => critical(AT_ONCE).until(Warden).listed_as("node");
+    Journal = "journal" => critical(AT_ONCE).until(Warden).listed_as("node").repairs(Off("the journal is unusable"));
     /// A write to the journal does not end.
-    JournalWaits = "journal_waits" => critical(AT_ONCE).until(Warden).listed_as("node");
+    JournalWaits = "journal_waits" =>
+        critical(AT_ONCE).until(Warden).listed_as("node").repairs(Off("the journal does not answer"));
     /// The journal's file was deleted, moved or replaced while the warden has it open.
     JournalLost = "journal_lost" => critical(seconds(10));
     Configuration = "config_invalid" => warning(seconds(10)).repeats(Hourly).one_page();
     /// The row is for one subject that lacks votes. The node's own page waits longer.
-    NoQuorum = "no_quorum" => outage(MAX_DISAGREEMENT);
+    NoQuorum = "no_quorum" => outage(MAX_DISAGREEMENT).repairs(Off("there is no quorum"));
     /// The service manager reports on no unit. That takes up to a minute to notice.
-    DbusDown = "dbus_down" => critical(minutes(3));
+    DbusDown = "dbus_down" => critical(minutes(3)).repairs(Off("D-Bus or systemd does not answer"));
     /// A new warden needs up to 40 s to find that the executor keeps exiting.
-    ExecutorDown = "executor_down" => critical(minutes(2)).calm(minutes(1));
+    ExecutorDown = "executor_down" => critical(minutes(2)).calm(minutes(1)).repairs(Off("the executor is down"));
     /// The k3s collector or the evidence service is needed, and does not report.
     CollectorDown = "collector_down" => critical(minutes(2));
     /// A source of the problem list has missed its deadline.
@@ -138,10 +140,10 @@ causes! {
     RolloutFailed = "rollout_failed" => pages_as(Cause::Configuration);
     /// A process still runs the version of zeta-bft from before an upgrade.
     OldVersion = "old_version" => NO_PAGE.action(Needed);
-    Freeze = "freeze" => NO_PAGE.action(IfItLasts).listed_as("node");
+    Freeze = "freeze" => NO_PAGE.action(IfItLasts).listed_as("node").repairs(CrashesOnly);
     MassAccusation = "mass_accusation" =>
-        warning(FREEZE_WAIT).repeats(Hourly).until(Warden).action(IfItLasts).listed_as("node");
-    Hold = "hold" => NO_PAGE.action(IfUnintended);
+        warning(FREEZE_WAIT).repeats(Hourly).until(Warden).action(IfItLasts).listed_as("node").repairs(CrashesOnly);
+    Hold = "hold" => NO_PAGE.action(IfUnintended).repairs(Off("everything is held"));
     Paused = "paused" => NO_PAGE.action(IfUnintended);
     PagesUndelivered = "pages_undelivered" => critical(ERROR_WAIT);
     PostsUnstaffed = "posts_unstaffed" =>
@@ -154,13 +156,13 @@ causes! {
     /// The fleet process has stopped reporting. That is listed after 15 s.
     FleetProcess = "fleet_process" => critical(seconds(45)).from(Fleet);
     FleetUnreachable = "fleet_unreachable" => critical(AT_ONCE).from(Fleet);
-    FleetBreaker = "fleet_breaker" => critical(AT_ONCE).from(Fleet);
+    FleetBreaker = "fleet_breaker" => critical(AT_ONCE).from(Fleet).repairs(NoFleetSlots);
     FleetSlotStuck = "fleet_slot_stuck" => critical(AT_ONCE).from(Fleet);
     FleetStale = "fleet_stale" => critical(AT_ONCE).from(Fleet);
     FleetCredential = "fleet_credential" => warning(AT_ONCE).from(Fleet);
     FleetEtcdMember = "fleet_etcd_member" => warning(AT_ONCE).repeats(Hourly).from(Fleet);
     FleetEtcdAlarm = "fleet_etcd_alarm" => critical(AT_ONCE).from(Fleet);
-    Starting = "starting" => NO_PAGE.action(NotNeeded);
+    Starting = "starting" => NO_PAGE.action(NotNeeded).repairs(NotKnownYet);
     /// If `disk_full` or `eviction_near` is due for the same disk, it is listed within this wait.
     DiskLow = "disk_low" => warning(minutes(1)).from(NodeWatch("a disk is nearly full"));
     /// An operator may remount it for a moment.

@@ -78,7 +78,9 @@ pub(crate) fn log_location(subject: &str, setup: &LocalSetup) -> String {
     match setup.unit(subject) {
         Some(unit) => format!("`journalctl -u {unit}`"),
         None if setup.on_systemd => "the journal of its unit".to_owned(),
-        None => "the output of `zeta-bft up --verbose`".to_owned(),
+        // `up` prints a process's errors, but not the output of ticks.
+        None if setup.is_persona(subject) => format!("`zeta-bft ticks {subject} last` and the output of `zeta-bft up`"),
+        None => "the output of `zeta-bft up`".to_owned(),
     }
 }
 

@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{self, WardenFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_outages::OutageSpan;
 use zeta_bft_settings::duration::human_duration;
 use zeta_bft_settings::platform::current_platform;
@@ -260,7 +261,11 @@ fn hold_problem(hold: &HoldView) -> Problem {
     let until = hold.until.as_deref().unwrap_or("released");
     let text = format!("{what} is held by {} until {until}: {}", wording::holder_name(hold), hold.reason);
     let next_step = format!("When the work is done, run {}.", advice::release_command(hold));
-    Problem { subject: hold.subject.clone(), ..Problem::new(Cause::Hold, Severity::Warning, text, next_step) }
+    Problem {
+        subject: hold.subject.clone(),
+        until_ms: hold.until.as_deref().and_then(parse_unix_ms),
+        ..Problem::new(Cause::Hold, Severity::Warning, text, next_step)
+    }
 }
 
 /// The problem of one subject's health or repair, as far as the view shows it.
@@ -283,8 +288,10 @@ fn situation_problem(situation: SubjectSituation<'_>) -> Option<Problem> {
     let SubjectSituation { subject, prospect, .. } = situation;
     let response = decide_response(situation, None);
     let (kind, severity) = response.listing?;
+    let resume_at = subject.resume_at.as_deref().filter(|_| kind == Cause::Blocked);
 
     Some(Problem {
+        until_ms: resume_at.and_then(parse_unix_ms),
         repair: response.repair,
         attention: response.attention,
         next_step: response.next_step.text(),

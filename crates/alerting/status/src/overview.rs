@@ -1,6 +1,7 @@
 //! The warden's view with its headline, counts and problems, and their conversion to and from a `QuorumView`.
 
 mod headline;
+pub mod tiles;
 
 use super::OverallStatus;
 use super::health::Health;

@@ -102,6 +102,8 @@ pub struct Problem {
     pub text: String,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: Option<u64>,
+    /// When it ends by itself, as a hold does, in Unix milliseconds.
+    pub until_ms: Option<u64>,
     /// Whether `since_ms` is when the fault began, and not only when it was first seen. Set only in the warden.
     pub is_start_known: bool,
     /// Whether it seems to be over, and stays listed only until that is confirmed. Set only in the warden.

@@ -24,7 +24,7 @@ pub use lines::{LineLabel, error_text};
 pub use next_step::NextStep;
 pub(crate) use observed::{HeadlineCause, ObservedOutage};
 pub(crate) use tried::NOTHING_TRIED;
-pub use tried::summary as tried;
+pub use tried::{may_have_steps, summary as tried};
 
 use crate::health::{Health, HealthAssessment};
 use crate::outage::OutageHeadline;

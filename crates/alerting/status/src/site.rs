@@ -92,7 +92,11 @@ impl LocalSetup {
 
     /// Whether the configuration is known and lacks this member of the roster.
     pub(crate) fn lacks_persona(&self, persona: &str) -> bool {
-        !self.subjects.is_empty() && !self.subjects.contains_key(&format!("{persona}/agent"))
+        !self.subjects.is_empty() && !self.is_persona(persona)
+    }
+
+    pub(crate) fn is_persona(&self, name: &str) -> bool {
+        self.subjects.contains_key(&format!("{name}/agent"))
     }
 }
 

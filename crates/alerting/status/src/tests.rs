@@ -6,6 +6,7 @@ mod lost_quorum;
 mod paged;
 mod problem_list;
 mod responses;
+mod tiles;
 mod view;
 
 use super::receipts::Receipts;

@@ -32,7 +32,7 @@ pub mod pager;
 pub mod ports;
 pub mod probe;
 pub mod problems;
-mod program;
+pub mod program;
 mod released_digest;
 pub mod roster;
 pub mod settings;

@@ -14,6 +14,11 @@ const NIX_STORE: &str = "/nix/store";
 /// the file has been replaced.
 static OWN_PATH: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
 
+/// The path from which this process was started.
+pub fn own_program_path() -> Option<&'static Path> {
+    OWN_PATH.as_deref()
+}
+
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProgramBuild {
     path: String,

@@ -8,7 +8,6 @@ use zeta_bft_causes::Cause;
 use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
-use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
@@ -23,6 +22,7 @@ use zeta_bft_status::health::Health;
 use zeta_bft_status::problems::wrappers;
 use zeta_bft_status::receipts::entry_for_reader;
 use zeta_bft_status::response::details::{K3sChange, SubjectDetails};
+use zeta_bft_status::response::may_have_steps;
 use zeta_bft_status::site::LocalSetup;
 
 pub(crate) struct GatheredDetails {
@@ -82,8 +82,7 @@ pub(crate) async fn query_sources(
         assessment.health == Health::Failing && sources::is_frozen(paths, policy, subject, limit).await
     };
 
-    let is_under_repair = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
-    let has_steps = assessment.has_fault() || is_paged || is_under_repair;
+    let has_steps = is_paged || may_have_steps(subject);
     let receipts = async { if has_steps { sources::fetch_receipts(paths, subject, limit).await } else { None } };
 
     // The log of outages dates every other state.

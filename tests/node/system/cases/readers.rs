@@ -155,6 +155,8 @@ fn every_reader_gives_the_same_verdict(stage: &'static Stage) -> Result<(), Unav
     await_verdict(&node, "worker", "degraded", "failing");
     await_roots_line_only_in_status(&node, "worker");
     await_paged_outages(&node, 1);
+    let tried = |document: Value| find(&document["problems"], "subject", "worker")["tried"].clone();
+    node.await_until("both say what was tried", || [status(&node), status_page(&node)].map(tried) == ["nothing"; 2]);
     node.sh("rm /run/crash && systemctl start worker").expect_ok();
     await_verdict(&node, "worker", "healthy", "ok");
 
@@ -162,7 +164,7 @@ fn every_reader_gives_the_same_verdict(stage: &'static Stage) -> Result<(), Unav
     node.ask(&["touch", "/run/crash"]);
     await_paged_outages(&node, 2);
     node.sh("rm /run/crash && systemctl start worker").expect_ok();
-    await_headline(&node, "worker works now, but its alert is not yet resolved");
+    await_headline(&node, "worker works now, but its page is not yet resolved");
     await_verdict(&node, "worker", "degraded", "ok");
     assert_eq!(node.quorum().view["only_warnings"], true);
     assert!(node.ask(&["sh", "-c", "zeta-bft quorum worker --json || true"]).contains(r#""status":"degraded""#));

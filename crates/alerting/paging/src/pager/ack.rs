@@ -104,6 +104,6 @@ impl AcknowledgedPage {
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
         let problem = Problem::new(Cause::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));
-        Some(Problem { subject: subject.clone(), key: Some(name.clone()), ..problem })
+        Some(Problem { subject: subject.clone(), key: Some(name.clone()), until_ms: Some(ack.until_ms), ..problem })
     }
 }

@@ -65,7 +65,14 @@ pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
         let start = problems.iter().find(|problem| problem.cause == Cause::Starting);
         headline("starting", "Starting", &start.unwrap_or(worst).text)
     } else if view.status == OverallStatus::Healthy {
-        headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
+        let paused = paused_personas(problems);
+        if paused.is_empty() {
+            headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
+        } else {
+            let text =
+                "A paused persona does no work, so nothing shows whether it could. Nothing else needs attention.";
+            headline("paused", &format!("Paused: {}", paused.join(", ")), text)
+        }
     } else if view.status == OverallStatus::Lost {
         let QuorumView { vendors_live, threshold, .. } = view;
         let text =
@@ -76,6 +83,11 @@ pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
         let tone = if overview.has_no_working_persona() { Severity::Error } else { shown };
         headline(tone.as_str(), &degraded_title(worst, problems), &degraded_text(overview))
     }
+}
+
+fn paused_personas(problems: &[Problem]) -> Vec<&str> {
+    let pauses = problems.iter().filter(|problem| problem.cause == Cause::Paused);
+    pauses.filter_map(|problem| problem.subject.as_deref()).collect()
 }
 
 /// The title of a degraded node, which states its worst problem.
@@ -93,5 +105,11 @@ fn degraded_text(overview: &NodeOverview) -> String {
         0 | 1 => String::new(),
         problems => format!(" There are {problems} problems."),
     };
-    format!("Degraded: {}.{more}", overview.totals_text())
+    let is_unknown = |subject: &&SubjectView| subject.assessment().health == Health::Unknown;
+    let unknown = match overview.view.subjects.iter().filter(is_unknown).count() {
+        0 => String::new(),
+        1 => " The health of 1 subject is unknown.".to_owned(),
+        subjects => format!(" The health of {subjects} subjects is unknown."),
+    };
+    format!("Degraded: {}.{unknown}{more}", overview.totals_text())
 }

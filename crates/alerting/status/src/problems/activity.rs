@@ -37,7 +37,8 @@ pub fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
 
     let next_step = format!("To let it work again, run `zeta-bft resume {name}`.");
     let since_ms = Some(pause.since_ms).filter(|ms| *ms > 0);
-    Problem::new(Cause::Paused, Severity::Notice, text, next_step).with_subject(name.as_str()).with_start(since_ms)
+    let problem = Problem::new(Cause::Paused, Severity::Notice, text, next_step);
+    Problem { until_ms: pause.until_ms, ..problem.with_subject(name.as_str()).with_start(since_ms) }
 }
 
 fn request_problem(name: &PersonaId, request: &HumanRequest) -> Problem {

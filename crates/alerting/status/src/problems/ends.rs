@@ -79,14 +79,15 @@ pub(crate) fn open_page_problem(UnlistedPage { topic, start_ms, is_over }: Unlis
 
     let problem = if is_over {
         let text = format!("the problem behind the open page {cause}{about} has ended");
-        let next_step = "The page resolves if the problem stays away.";
+        let next_step = "You get a resolved notice if the problem stays away.";
         Problem {
             attention: Some(Attention::NotNeeded),
             ..Problem::new(Cause::OpenPage, Severity::Notice, text, next_step)
         }
     } else {
         let text = format!("the problem behind the open page {cause}{about} is not known to be over");
-        let next_step = "The page resolves once a check finds the problem gone. If this lasts, run `zeta-bft doctor`.";
+        let next_step =
+            "You get a resolved notice once a check finds the problem gone. If this lasts, run `zeta-bft doctor`.";
         Problem::new(Cause::OpenPage, Severity::Warning, text, next_step)
     };
     Problem { subject: topic.subject.clone(), key: Some(cause.to_string()), since_ms: Some(start_ms), ..problem }

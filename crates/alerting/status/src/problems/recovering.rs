@@ -57,8 +57,9 @@ fn recovering_problem(name: &str, spells: Option<BadSpells>, setup: &LocalSetup,
         format!(": it was down for {} of the last {}", length(down_ms), length(now_ms.saturating_sub(since_ms)))
     });
 
-    let text = format!("{name} works now, but its alert is not yet resolved{}", downtime.unwrap_or_default());
-    let next_step = format!("The page resolves once {name} stays up. See {}.", advice::log_location(name, setup));
+    let text = format!("{name} works now, but its page is not yet resolved{}", downtime.unwrap_or_default());
+    let next_step =
+        format!("You get a resolved notice once {name} stays up. See {}.", advice::log_location(name, setup));
     Problem::new(Cause::Recovering, Severity::Warning, text, next_step)
         .with_subject(name)
         .with_start(spells.map(|spells| spells.since_ms))

@@ -13,7 +13,7 @@ use zeta_bft_untrusted as untrusted;
 pub fn failing_ticks_problem(node: &SurveyedNode, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
     let log = match ServiceManager::for_paths(&node.paths) {
         ServiceManager::Systemd => format!("`journalctl -u {unit}`"),
-        ServiceManager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
+        ServiceManager::Up => format!("`zeta-bft ticks {persona}`"),
     };
     let text = format!("{persona}: {} of its last {} ticks failed", ticks.failed, ticks.total);
 

@@ -20,6 +20,7 @@ impl From<Problem> for ProblemView {
             subject: problem.subject,
             text: problem.text,
             since_ms: problem.since_ms,
+            until_ms: problem.until_ms,
             error: problem.error,
             repair: problem.repair,
             attention: encode_attention(problem.attention).into(),
@@ -47,6 +48,7 @@ impl From<ProblemView> for Problem {
         Self {
             subject: view.subject,
             since_ms: view.since_ms,
+            until_ms: view.until_ms,
             error: view.error,
             repair: view.repair,
             attention,
@@ -109,7 +111,8 @@ mod tests {
     fn every_kind_severity_and_attention_round_trips() {
         let attentions = Attention::ALL.iter().copied().map(Some).chain([None]).cycle();
         for ((kind, severity), attention) in Cause::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
-            let problem = Problem { attention, ..Problem::new(*kind, *severity, "text", "next step") };
+            let problem =
+                Problem { attention, until_ms: Some(7), ..Problem::new(*kind, *severity, "text", "next step") };
             assert_eq!(Problem::from(ProblemView::from(problem.clone())), problem);
         }
     }

@@ -4,14 +4,19 @@ use crate::receipts;
 use crate::runbooks::record::{RunbookEventKind, RunbookRecord};
 use crate::site::LocalSetup;
 use std::ops::Range;
-use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome};
+use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::wire::Known;
-use zeta_bft_core::wire::v1::HistoryEntry;
+use zeta_bft_core::wire::v1::{HistoryEntry, SubjectView};
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 pub(crate) const NOTHING_TRIED: &str = "nothing";
 const RESTART: &str = ActionKind::Restart.as_str();
+
+/// Whether the subject has a fault or is being repaired, so that its receipts say what was tried.
+pub fn may_have_steps(subject: &SubjectView) -> bool {
+    subject.assessment().has_fault() || matches!(subject.state, Known(StateName::Acting | StateName::Reconciling))
+}
 
 /// Lists the repairs that ran in an incident, such as `3 restarts, run (failed: "no such file")`.
 ///

@@ -109,7 +109,7 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     tracker.set_pager_state(PagerState { open: [(page, 60_000)].into(), ..Default::default() }, 600_000);
 
     let overview = tracked(&tracker, &all_well(), now(), 1_080_000);
-    let text = "otto works now, but its alert is not yet resolved: it was down for 9 min of the last 17 min";
+    let text = "otto works now, but its page is not yet resolved: it was down for 9 min of the last 17 min";
     assert_eq!((overview.status_text(), overview.headline.title.as_str()), ("degraded", text));
     assert_eq!(overview.totals_text(), "2 of 3 subjects ok, 1 recovering, 3 of 3 vendors can vote");
     assert_eq!(overview.view.subjects[1].health.as_deref(), Some("ok"));

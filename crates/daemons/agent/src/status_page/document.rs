@@ -8,12 +8,14 @@ use super::tick_log::LatestTick;
 use super::uptime;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, StaffingSummary};
@@ -23,12 +25,13 @@ use zeta_bft_published::own_text::{self, TextReader};
 use zeta_bft_published::tick_log::{LoggedTick, TickResult, Unfinished};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::overview::tiles::summary_tiles;
 use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::problems::activity::members;
 use zeta_bft_status::prospect::RepairProspect;
 use zeta_bft_status::response::details::{self, RunDetails, SubjectDetails};
-use zeta_bft_status::response::{SubjectSituation, decide_response};
+use zeta_bft_status::response::{SubjectSituation, decide_response, may_have_steps};
 use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 use zeta_bft_status::site::LocalSetup;
@@ -36,18 +39,23 @@ use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
+const MAX_REPAIRS: usize = 50;
+
 /// Builds the document. May block, because it reads files.
 pub(super) fn build(data: StatusPageData) -> Value {
     let post_count = layout::count_posts(&data.policy);
     let staffing = (post_count > 0).then(|| status::read_summary(&data.paths, post_count));
     let data = &data;
 
-    let NodeOverview { view, headline, counts, problems, .. } = &data.overview;
+    let NodeOverview { view, headline, problems, .. } = &data.overview;
     let setup = LocalSetup::read(&data.paths, Some(&data.policy));
     let fleet = data.fleet.as_ref().map(fleet_json);
 
     let notes: Vec<_> = settings_notes(view).collect();
-    let subjects: Vec<_> = view.subjects.iter().map(|view| subject_json(data, view)).collect();
+    // The personas that are off on purpose share one line below the headline.
+    let is_off = |name: &str| data.overview.health_or_repair_problem(name).is_some_and(Problem::is_persona_off);
+    let shown_subjects = view.subjects.iter().filter(|subject| !is_off(&subject.name));
+    let shown_problems = problems.iter().filter(|problem| !problem.is_persona_off());
     // Only the warden can tell which agent has lost its vote.
     let agents = view.personas.iter().map(|agent| {
         json!({ "name": agent.persona, "vendor": agent.vendor, "votes": !view.verified || health::can_vote(agent) })
@@ -61,97 +69,79 @@ pub(super) fn build(data: StatusPageData) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "at_ms": now_ms,
         "status": if view.verified { view.status.as_str() } else { "unverified" },
-        "starting": data.overview.is_starting(),
         "headline": { "tone": headline.tone, "title": headline.title, "text": headline.text },
         "fleet_alert": fleet.as_ref().map(|fleet| &fleet["alert"]),
         "asides": Vec::from_iter(off_personas_line(problems)),
         "figures": summary_tiles(&data.overview),
-        "problems": Vec::from_iter(problems.iter().map(|problem| problem_json(data, &setup, problem, now_ms))),
-        "personas": counts.personas,
-        "personas_ok": counts.personas_ok,
-        "personas_down": counts.personas_down,
-        "mode": view.mode,
-        "vendors": counts.vendors,
-        "vendors_live": view.vendors_live,
-        "threshold": view.threshold,
-        "margin": view.margin,
-        "spare_votes": view.spare_votes(),
+        "problems": Vec::from_iter(shown_problems.map(|problem| problem_json(data, &setup, problem, now_ms))),
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
-        "subjects": subjects,
+        "subjects": Vec::from_iter(shown_subjects.map(|subject| subject_json(data, subject))),
         "personas_ticks": recent_ticks_json(data, post_count > 0),
         "bars": uptime::uptime_bars(&data.paths, &data.policy, view, now_ms),
         "boots": uptime::recent_boots(&data.paths, now_ms),
-        "repairs": data.repairs.as_ref().map(|repairs| repair_list(data, repairs)),
+        "repairs": data.history.as_deref().map(|history| repair_list(data, history)),
         "posts": staffing.map(|summary| posts_json(data, summary)),
         "fleet": fleet,
     });
     mask_secrets(&mut document);
     // These are masked already, and a second pass would shorten their lines.
     document["diagnoses"] = diagnosis_list(data).into();
-    document["dir"] = json!(data.paths.dir().map(|dir| dir.to_string_lossy()));
+    document["command_prefix"] = command_prefix(&data.paths).into();
     document
 }
 
-/// The labels and values of the tiles. Without the warden there are none, because no vote counts.
-fn summary_tiles(NodeOverview { view, counts, .. }: &NodeOverview) -> Vec<(String, String)> {
-    if !view.verified {
-        return Vec::new();
-    }
-
-    let mut tiles = Vec::new();
-    if counts.personas > 0 {
-        tiles.push(("AI personas working".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas)));
-    }
-
-    let spare = view.spare_votes();
-    tiles.extend([
-        (
-            format!("Vendors watching ({} must agree to repair)", view.threshold),
-            format!("{} of {}", view.vendors_live, counts.vendors),
-        ),
-        (if spare < 0 { "Vendors missing" } else { "Vendors to spare" }.to_owned(), spare.unsigned_abs().to_string()),
-        ("Repairs".to_owned(), if view.mode == Mode::Act { "on" } else { "off (observe mode)" }.to_owned()),
-    ]);
-    tiles
+/// How a shell calls this program for a node under `up`, which need not be on the `PATH`. `None` on an installed node.
+fn command_prefix(paths: &Paths) -> Option<String> {
+    let dir = paths.dir()?;
+    let program = zeta_bft_config::program::own_program_path().unwrap_or(Path::new("zeta-bft"));
+    Some(format!("{} --dir {}", shell_quote_path(program), shell_quote_path(dir)))
 }
 
 /// Converts a problem to JSON, with any recent k3s changes.
 fn problem_json(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Value {
-    let mut json = with_wrapper_details(data, setup, problem, now_ms).as_ref().unwrap_or(problem).to_json();
+    let mut json = with_details(data, setup, problem, now_ms).as_ref().unwrap_or(problem).to_json();
     json["changes"] = k3s_changes_json(&data.changes, problem).unwrap_or_default();
     json["tone"] = problem.shown_severity().as_str().into();
-    json["is_off"] = problem.is_persona_off().into();
+    json["until_ms"] = problem.until_ms.into();
     json
 }
 
-/// Rebuilds a running persona's problem with the details that its wrapper publishes. `None` for any other problem. Any
-/// local user can read the page, so it has no subject's own text.
-fn with_wrapper_details(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Option<Problem> {
+/// Decides a subject's problem again, with its receipts and what its wrapper publishes. `None` for a problem that those
+/// cannot add to.
+fn with_details(data: &StatusPageData, setup: &LocalSetup, problem: &Problem, now_ms: u64) -> Option<Problem> {
     let NodeOverview { view, problems, .. } = &data.overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
-    let ticks = find_ticks(data, subject)?;
-    if !problem.can_use_subject_details() || subject.pid.is_none() {
+    if !problem.can_use_subject_details() {
         return None;
     }
 
+    let history = data.history.as_deref().filter(|_| may_have_steps(subject));
+    let receipts = history.map(|all| all.iter().filter(|entry| entry.subject == subject.name).cloned().collect());
+    let details = SubjectDetails { receipts, ..wrapper_details(data, subject).unwrap_or_default() };
+
+    let prospect = &problem.prospect.clone().unwrap_or_else(|| RepairProspect::from_view(view, subject, setup));
+    let situation =
+        SubjectSituation { view, subject, prospect, problems, setup, span: problem.span(), page: None, now_ms };
+    Some(decide_response(situation, Some(&details)).apply_to_problem(problem.clone()))
+}
+
+/// What a running persona's wrapper publishes. Any local user can read the status page, so its own text is left out.
+fn wrapper_details(data: &StatusPageData, subject: &SubjectView) -> Option<SubjectDetails> {
+    let ticks = find_ticks(data, subject).filter(|_| subject.pid.is_some())?;
     let notes = PersonaId::new(&subject.name).ok().and_then(|persona| WrapperNotes::read(&data.paths, &persona));
     let notes = notes.unwrap_or_default().without_own_text(&subject.name);
     let failure = ticks
         .error_line
         .is_some()
         .then(|| RunDetails { error_line: Some(own_text::hidden(&subject.name)), ..RunDetails::default() });
-    let details = SubjectDetails {
+
+    Some(SubjectDetails {
         ticks: Some(details::TickDetails { failure, ..details::TickDetails::default() }),
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         notes,
         ..SubjectDetails::default()
-    };
-
-    let prospect = &problem.prospect.clone().unwrap_or_else(|| RepairProspect::from_view(view, subject, setup));
-    let situation =
-        SubjectSituation { view, subject, prospect, problems, setup, span: problem.span(), page: None, now_ms };
-    Some(decide_response(situation, Some(&details)).apply_to_problem(problem.clone()))
+    })
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
@@ -163,7 +153,7 @@ fn k3s_changes_json(changes_by_subject: &BTreeMap<String, ChangeSummary>, proble
     changes_by_subject.get(problem.subject.as_ref()?).map(|changes| json!(changes))
 }
 
-/// The models' diagnoses of the current faults. Any local user can read the page, so it only says who has answered.
+/// The models' diagnoses of the current faults. Any local user can read the status page, so it only says who has answered.
 fn diagnosis_list(data: &StatusPageData) -> Vec<Value> {
     let mut list = Vec::new();
     for summary in store::read(&data.paths, &TextReader::Anyone)
@@ -212,7 +202,6 @@ fn subject_json(data: &StatusPageData, subject: &SubjectView) -> Value {
     json!({
         "name": subject.name,
         "health": assessment.health.as_str(),
-        "is_off": data.overview.health_or_repair_problem(&subject.name).is_some_and(Problem::is_persona_off),
         // Omit the repair state if the warden did not answer, because the agent's copy is out of date.
         "state": view.verified.then(|| wording::repair_state_cell(subject)),
         "budget": view.verified.then_some(subject.budget),
@@ -247,12 +236,12 @@ fn recent_ticks_json(data: &StatusPageData, has_posts: bool) -> Vec<Value> {
     activity::read_all(&data.paths, members(&data.policy), has_posts).into_iter().map(table).collect()
 }
 
-/// Converts the repair history to JSON. `entries` must be sorted newest first.
+/// The newest entries of the history, newest first. `entries` must be sorted oldest first.
 fn repair_list(data: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
-    let results = RepairResults::load(&data.paths, entries.iter().rev());
+    let results = RepairResults::load(&data.paths, entries.iter());
     let names = StepNames::new(&data.policy);
     let describe = |entry: &HistoryEntry| repair_json(&names.with_display_name(results.reword_outcome(entry.clone())));
-    entries.iter().map(describe).collect()
+    entries.iter().rev().take(MAX_REPAIRS).map(describe).collect()
 }
 
 fn repair_json(entry: &HistoryEntry) -> Value {

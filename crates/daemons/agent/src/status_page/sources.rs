@@ -3,7 +3,7 @@
 
 use super::tick_log::LatestTick;
 use super::{AgentInspector, Settings, TickLog};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
@@ -27,7 +27,6 @@ use zeta_bft_status::results::LastResults;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_REPAIRS: usize = 50;
 const MAX_FLEET_BYTES: u64 = 256 * 1024;
 
 /// Everything that the status page shows, except the data read from the guard posts' files.
@@ -39,8 +38,8 @@ pub(super) struct StatusPageData {
     /// The warden's view of the node. If the warden does not answer, that is the only problem, and the view is the
     /// agent's own.
     pub(super) overview: NodeOverview,
-    /// The repair history, newest first; `None` if the warden did not provide it.
-    pub(super) repairs: Option<Vec<HistoryEntry>>,
+    /// The repair history, oldest first; `None` if the warden did not provide it.
+    pub(super) history: Option<Arc<[HistoryEntry]>>,
     pub(super) ticks: BTreeMap<SubjectName, LatestTick>,
     /// For each k3s subject, what this agent has seen change since it was last stable.
     pub(super) changes: BTreeMap<String, ChangeSummary>,
@@ -54,7 +53,7 @@ pub(super) struct StatusSources {
     inspector: AgentInspector,
     ticks: TickLog,
     /// The cached history. It is read again only when its newest entries change.
-    repairs: Option<(HistoryCacheKey, Vec<HistoryEntry>)>,
+    history: Option<(HistoryCacheKey, Arc<[HistoryEntry]>)>,
 }
 
 #[derive(PartialEq)]
@@ -65,7 +64,7 @@ struct HistoryCacheKey {
 
 impl StatusSources {
     pub(super) fn new(settings: &Settings, inspector: AgentInspector, ticks: TickLog) -> Self {
-        Self { in_fleet: settings.fleet.is_some(), paths: settings.paths.clone(), inspector, ticks, repairs: None }
+        Self { in_fleet: settings.fleet.is_some(), paths: settings.paths.clone(), inspector, ticks, history: None }
     }
 
     /// Collects the facts for the status page. Fails if neither the warden nor this agent gives a view.
@@ -77,7 +76,7 @@ impl StatusSources {
         let (warden, fleet) = tokio::join!(self.ask_warden(), with_time_limit(fetch_fleet_view(&paths)));
         let fleet = if in_fleet || fleet.is_ok() { Some(fleet) } else { None };
 
-        let (overview, repairs) = match warden {
+        let (overview, history) = match warden {
             Ok(answer) => answer,
             Err(absence) => {
                 let own_view =
@@ -94,18 +93,18 @@ impl StatusSources {
             }
         };
 
-        // Every local user can read the page.
+        // Every local user can read the status page.
         let overview = overview.for_reader(&TextReader::Anyone);
         let policy = Arc::clone(&self.inspector.policy);
         let agent = self.inspector.me.clone();
         let ticks = self.ticks.snapshot();
         let changes = self.inspector.probe_results.k3s_changes();
         let now = clock::now();
-        Ok(StatusPageData { paths, policy, agent, now, overview, repairs, ticks, changes, fleet })
+        Ok(StatusPageData { paths, policy, agent, now, overview, history, ticks, changes, fleet })
     }
 
     /// Fetches the warden's overview, and its repair history unless the cached one is still current.
-    async fn ask_warden(&mut self) -> Result<(NodeOverview, Option<Vec<HistoryEntry>>), WardenAbsence> {
+    async fn ask_warden(&mut self) -> Result<(NodeOverview, Option<Arc<[HistoryEntry]>>), WardenAbsence> {
         let question = async {
             let connection = connect(&self.paths.inspect_socket())
                 .await
@@ -119,25 +118,24 @@ impl StatusSources {
 
         let last_repairs = overview.view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
         let latest_key = HistoryCacheKey { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
-        if self.repairs.as_ref().is_none_or(|(cached_key, _)| *cached_key != latest_key) {
-            self.repairs =
-                with_time_limit(fetch_repair_history(client)).await.ok().map(|repairs| (latest_key, repairs));
+        if self.history.as_ref().is_none_or(|(cached_key, _)| *cached_key != latest_key) {
+            self.history =
+                with_time_limit(fetch_repair_history(client)).await.ok().map(|history| (latest_key, history));
         }
-        Ok((overview, self.repairs.as_ref().map(|(_, repairs)| repairs.clone())))
+        Ok((overview, self.history.as_ref().map(|(_, history)| Arc::clone(history))))
     }
 }
 
-/// Fetches the newest [`MAX_REPAIRS`] entries of the warden's history that are not checkpoints, newest first.
-async fn fetch_repair_history(mut client: InspectServiceClient<Channel>) -> Result<Vec<HistoryEntry>, String> {
+/// Fetches the warden's history without its checkpoints, oldest first. The warden bounds its length.
+async fn fetch_repair_history(mut client: InspectServiceClient<Channel>) -> Result<Arc<[HistoryEntry]>, String> {
     let mut entries = client.history(HistoryRequest::default()).await.map_err(status_message)?.into_inner();
-    let mut newest = VecDeque::new();
+    let mut history = Vec::new();
     while let Some(entry) = entries.message().await.map_err(status_message)? {
         if !is_checkpoint(&entry) {
-            newest.push_front(entry_for_reader(entry, &TextReader::Anyone));
+            history.push(entry_for_reader(entry, &TextReader::Anyone));
         }
-        newest.truncate(MAX_REPAIRS);
     }
-    Ok(newest.into())
+    Ok(history.into())
 }
 
 async fn fetch_fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {

@@ -8,7 +8,7 @@ use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_outages::Boot;
 use zeta_bft_outages::{OutageRecord, RecordedOutage, RecordedRepair, SubjectHistory, UptimeState};
 
-/// The period that the page's longest bar covers.
+/// The period that the status page's longest bar covers.
 const SHOWN_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
 /// How much of the log before and after an outage its command shows.
 const LOG_MARGIN_MS: u64 = 60_000;
@@ -36,6 +36,7 @@ pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now
             "name": subject.name,
             "is_agent": is_agent,
             "state": if is_current { history.state } else { UptimeState::Unseen },
+            "health": subject.assessment().health.as_str(),
             "periods": history.periods(from_ms, until_ms),
             "outages": outages.iter().map(|outage| outage_json(&record, history, outage, unit)).collect::<Vec<_>>(),
             "repairs": history.repairs.iter().filter(|repair| repair.at_ms >= from_ms).map(repair_json).collect::<Vec<_>>(),

@@ -181,7 +181,7 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
         whole(&digest(&record([]), open, vec![PersonaDay::summarise("otto", &[], FROM)]))[1..],
         [
             "Open since Jan 2 08:00 UTC: otto is failing",
-            "Open since Jan 3 08:00 UTC: the alert about otto is not yet resolved",
+            "Open since Jan 3 08:00 UTC: the page about otto is not yet resolved",
             "Open: otto is held: ask @\u{200b}everyone",
             "Open: otto is stopped",
             "otto: no counts, because it is stopped",

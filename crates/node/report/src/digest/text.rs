@@ -110,7 +110,7 @@ impl DailyDigest {
 
         let text = match (problem.cause, &problem.subject) {
             // The subject's own line has its downtime.
-            (Cause::Recovering, Some(name)) => format!("the alert about {name} is not yet resolved"),
+            (Cause::Recovering, Some(name)) => format!("the page about {name} is not yet resolved"),
             (Cause::Hold | Cause::Paused | Cause::Acknowledged, _) => {
                 untrusted::break_links(&untrusted::safe_line(&problem.text))
             }

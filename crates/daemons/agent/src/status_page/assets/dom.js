@@ -42,24 +42,17 @@ export const showSection = (id, visible) => byId(id).closest("section")?.toggleA
 export const state = (health, word = health) => el(`span.state.${health}`, word);
 
 /** @type {?string} */
-let nodeDir = null;
-/** Sets the directory of `zeta-bft up`, or null on an installed node. @param {?string} dir */
-export const setNodeDir = (dir) => { nodeDir = dir; };
-/** Sets text as code. A command gets what it needs to work as pasted. @param {string} text */
-export function code(text) {
-  const quotedDir = `'${nodeDir?.replaceAll("'", "'\\''")}'`;
-  return el("code", nodeDir === null
-    ? text.replace(/(^|&& )(?=(zeta-bft|systemctl|journalctl) )/g, "$1sudo ")
-    : text.replace(/^(sudo )?zeta-bft /, () => `zeta-bft --dir ${quotedDir} `));
-}
-
-/** Puts the times in a text into the browser's zone. @param {string} text */
-export const zoned = (text) => text
-  .replace(/\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?(Z| UTC)/g, (time) => localTime(Date.parse(time.replace(" UTC", "Z").replace(" ", "T"))))
-  .replace(/\b(\d\d):(\d\d) UTC/g, (_, hour, minute) => new Date(new Date().setUTCHours(Number(hour), Number(minute)))
-    .toLocaleTimeString([], { timeStyle: "short", hourCycle: "h23" }));
+let commandPrefix = null;
+/** Sets how a shell calls zeta-bft for a node under `up`, or null on an installed node. @param {?string} prefix */
+export const setCommandPrefix = (prefix) => { commandPrefix = prefix; };
+/** Gives a command what it needs to work as pasted. @param {string} command @param {?string} prefix */
+export const pasteable = (command, prefix) => (prefix === null
+  ? command.replace(/(^|&& )(?=(zeta-bft|systemctl|journalctl) )/g, "$1sudo ")
+  : command.replace(/(?<=^|&& )(sudo )?zeta-bft(?= )/g, () => prefix));
+/** Sets text as a command to copy. `zeta-bft up` only names the process that is running already. @param {string} text */
+export const code = (text) => (text === "zeta-bft up" ? el("samp", text) : el("code", pasteable(text, commandPrefix)));
 /** Sets `quoted` commands as code. Only for our own advice: other text keeps its backquotes. @param {string} text */
-export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? code(part) : zoned(part)));
+export const prose = (text) => text.split("`").map((part, index) => (index % 2 ? code(part) : part));
 
 /** On a narrow screen each row becomes a card, and its cells show their labels.
  * @param {string[]} labels @param {Child[][]} rows @param {Child[]} heads */

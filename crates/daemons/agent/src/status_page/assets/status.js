@@ -1,6 +1,6 @@
 // Polls status.json and draws it. The document says what is wrong; this script decides only whether the data is stale.
 
-import { byId, el, fill, localTime, prose, setNodeDir, showSection, span, state, tableParts, zoned } from "./dom.js";
+import { byId, el, fill, localTime, prose, setCommandPrefix, showSection, span, state, tableParts } from "./dom.js";
 import { drawTicks, drawTimeline } from "./timeline.js";
 import { chooseFirstRange, drawUptime } from "./uptime.js";
 
@@ -15,20 +15,21 @@ import { chooseFirstRange, drawUptime } from "./uptime.js";
 /**
  * The document that document.rs builds.
  * @typedef {{health: string, word: string, cause: ?string}} Verdict
- * @typedef {{name: string, health: string, state: ?string, budget: ?number, verdicts: (?Verdict)[], is_off: boolean}} Subject
- * @typedef {{severity: string, action: string, tone: string, subject: ?string, text: string, since: ?string, error: ?string,
- *   tried: ?string, repair: ?string, next_step: ?string, changes: ?{what: string, way_back: string}, is_off: boolean}} Problem
+ * @typedef {{name: string, health: string, state: ?string, budget: ?number, verdicts: (?Verdict)[]}} Subject
+ * @typedef {{severity: string, action: string, tone: string, subject: ?string, text: string, since: ?string, until_ms: ?number,
+ *   error: ?string, tried: ?string, repair: ?string, next_step: ?string, changes: ?{what: string, way_back: string}}} Problem
  * @typedef {{title: string, lines: string[]}} Diagnosis
  * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
  * @typedef {{node: string, health: string, k3s: ?{health: string}, stale: boolean, mode: ?string, note: ?string}} FleetNode
- * @typedef {{by: string, reason: string}} Switch
+ * @typedef {{by: string, reason: string, until: ?string}} Switch
  * @typedef {{problem?: string, total?: number, healthy?: number, view?: {cluster: string, nodes: FleetNode[], hold: ?Switch,
  *   breaker: ?Switch, slots: {slot: string, node: ?string, since: ?string}[], notes: string[]}}} Fleet
+ * @typedef {{label: string, value: string, note: ?string}} Tile
  * @typedef {{tone: string, title: string, text: string}} Headline
  * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, headline: Headline,
- *   fleet_alert: ?string, asides: string[], figures: [string, string][], problems: Problem[], notes: string[],
+ *   fleet_alert: ?string, asides: string[], figures: Tile[], problems: Problem[], notes: string[],
  *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[], bars: ?Bar[], boots: Boot[],
- *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, personas_ticks: PersonaTicks[], dir: ?string,
+ *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, personas_ticks: PersonaTicks[], command_prefix: ?string,
  *   diagnoses?: Diagnosis[]}} Status
  */
 
@@ -57,11 +58,11 @@ function drawSummary() {
   document.body.dataset.status = fresh?.status ?? "stale";
   document.title = `${title} · ${latest?.node ?? "zeta-bft"}`;
   byId("summary").className = `state ${tone}`;
-  fill("summary", el("strong", el("span", zoned(title))), text && el("p", ...prose(text)),
+  fill("summary", el("strong", el("span", title)), text && el("p", ...prose(text)),
     fresh?.fleet_alert && el("p.alert.state.warning", el("span", ...prose(fresh.fleet_alert))),
     ...(fresh?.asides ?? []).map((line) => el("p.aside.muted", ...prose(line))));
   if (!latest) return;
-  const whose = latest.status === "unverified" ? `Unconfirmed: only what ${latest.agent}'s watcher sees` : "Confirmed by the node's coordinator";
+  const whose = latest.status === "unverified" ? `Unconfirmed: only what ${latest.agent}'s agent sees` : "Confirmed by the warden";
   fill("source", `${whose} · ${fresh ? "live" : `${span(age)} old`}`);
 }
 
@@ -73,12 +74,13 @@ function drawProblems({ problems }) {
   const error = (p) => (p.subject ? prose(`hidden; to see it, run \`zeta-bft explain ${p.subject}\``) : [el("samp", p.error)]);
   /** @param {Problem} p */
   const card = (p) => el(`article.state.${p.tone}`,
-    el("h3", zoned(p.text)),
+    el("h3", p.text),
     p.since && line("Since", localTime(Date.parse(p.since))),
+    p.until_ms !== null && line("Until", localTime(p.until_ms)),
     p.error && line("Error", ...error(p)),
     p.changes && line("Changed", ...prose(p.changes.what)),
     p.changes && line("Way back", ...prose(p.changes.way_back)),
-    p.tried && line("Tried", zoned(p.tried)),
+    p.tried && line("Tried", p.tried),
     p.repair && line("Repair", ...prose(p.repair)),
     p.next_step && line("Next step", ...prose(p.next_step)));
 
@@ -105,14 +107,14 @@ function drawSubjects({ subjects, agents, notes }) {
     ? Object.assign(state(verdict.health, verdict.word), { title: verdict.cause ?? "" })
     : el("span.muted", `(${verdict.word})`));
   /** @template T @param {T[]} ofAgents */
-  const columns = (ofAgents) => ["Subject", "Health", ...ofAgents, "Repair", "Budget"];
+  const columns = (ofAgents) => ["Subject", "Health", ...ofAgents, "Repair", "Repair budget"];
   /** @param {Subject} subject */
   const rank = ({ health }) => Number(health === "failing" || health === "blocked");
   const failingFirst = [...subjects].sort((a, b) => rank(b) - rank(a));
   fillTable("subjects", columns(agents.map((a) => (a.votes ? a.name : `${a.name} (no vote)`))),
     failingFirst.map((s) => [s.name, el("span.health", state(s.health)), ...s.verdicts.map(cell), s.state, s.budget?.toString()]),
     columns(heads));
-  fill("notes", ...notes.map((note) => el("li", zoned(note))));
+  fill("notes", ...notes.map((note) => el("li", note)));
 }
 
 /** @param {Status} status */
@@ -120,7 +122,7 @@ function drawPosts({ posts }) {
   showSection("posts", posts);
   fill("posts-summary", posts?.summary);
   fillTable("posts", ["Post", "State", "Persona", "Model line", "Why"],
-    (posts?.rows ?? []).map((p) => [`${p.post}`, state(p.staffed ? "ok" : p.state === "down" ? "down" : "unstaffed", p.state), p.persona, p.model_line, zoned(p.why)]));
+    (posts?.rows ?? []).map((p) => [`${p.post}`, state(p.staffed ? "ok" : p.state === "down" ? "down" : "unstaffed", p.state), p.persona, p.model_line, p.why]));
 }
 
 /** @param {Status} status */
@@ -129,27 +131,26 @@ function drawFleet({ fleet }) {
   const { view, problem, total = 0, healthy } = fleet ?? {};
   fill("fleet-summary", view ? `${view.cluster}: ${healthy} of ${total} nodes healthy` : state("unknown", "no data"));
   fillTable("fleet", ["Node", "Health", "k3s", "Mode", "Note"],
-    (view?.nodes ?? []).map((n) => [n.node, state(n.health), n.k3s && !n.stale && n.health !== "unverified" && state(n.k3s.health), n.mode, n.note && zoned(n.note)]));
+    (view?.nodes ?? []).map((n) => [n.node, state(n.health), n.k3s && !n.stale && n.health !== "unverified" && state(n.k3s.health), n.mode, n.note]));
   const notes = !view ? [problem] : [
-    view.hold && `On hold, set on ${view.hold.by}: ${view.hold.reason}`,
+    view.hold && `On hold${view.hold.until ? ` until ${localTime(Date.parse(view.hold.until))}` : ""}, set on ${view.hold.by}: ${view.hold.reason}`,
     view.breaker && `The circuit breaker has tripped: ${view.breaker.reason}`,
-    ...view.slots.map((slot) => `Slot ${slot.slot} is held by ${slot.node ?? "an unknown node"} since ${slot.since ?? "an unknown time"}`),
+    ...view.slots.map((slot) => `Slot ${slot.slot} is held by ${slot.node ?? "an unknown node"} since ${slot.since ? localTime(Date.parse(slot.since)) : "an unknown time"}`),
     ...view.notes,
-    total > view.nodes.length && `Only ${view.nodes.length} nodes are listed, those with problems first. See zeta-bft fleet.`,
   ];
-  fill("fleet-notes", ...notes.map((note) => note && el("li", zoned(note))));
+  fill("fleet-notes", ...notes.map((note) => note && el("li", note)),
+    view && total > view.nodes.length && el("li", ...prose(`Only ${view.nodes.length} nodes are listed, those with problems first. See \`zeta-bft fleet\`.`)));
 }
 
 /** @param {Status} status */
 function draw(status) {
-  setNodeDir(status.dir);
-  fill("figures", ...status.figures.map(([label, value]) => el("div", el("dt", label), el("dd", value))));
+  setCommandPrefix(status.command_prefix);
+  fill("figures", ...status.figures.map(({ label, value, note }) => el("div", el("dt", label), el("dd", value, note && el("small", note)))));
   byId("figures").hidden = status.figures.length === 0;
   fill("node", `on ${status.node}`);
-  fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);
+  fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone, unless they end in Z or UTC`);
 
-  const shown = { ...status, subjects: status.subjects.filter((s) => !s.is_off), problems: status.problems.filter((p) => !p.is_off) };
-  for (const part of [drawProblems, drawDiagnoses, drawUptime, drawSubjects, drawPosts, drawFleet, drawTicks, drawTimeline]) part(shown);
+  for (const part of [drawProblems, drawDiagnoses, drawUptime, drawSubjects, drawPosts, drawFleet, drawTicks, drawTimeline]) part(status);
   byId("data").hidden = false;
 }
 

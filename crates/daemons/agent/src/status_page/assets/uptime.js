@@ -7,7 +7,7 @@ import { byId, code, counted, el, fill, localTime, showSection, span, state } fr
  * @typedef {{start_ms: number, end: ?{at_ms: number, by: string}, down_ms: number, count: number, cause: ?string, paged: boolean,
  *   repairs: string[], spans_reboot: boolean, command: ?string}} Outage
  * @typedef {{state: string, start_ms: number, end_ms: number}} Period
- * @typedef {{name: string, is_agent: boolean, state: string, periods: Period[], outages: Outage[],
+ * @typedef {{name: string, is_agent: boolean, state: string, health: string, periods: Period[], outages: Outage[],
  *   repairs: {at_ms: number, result: string, text: string}[]}} Bar
  * @typedef {{at_ms: number, is_unclean: boolean, text: string, command: ?string}} Boot
  * @typedef {{bars: ?Bar[], boots: Boot[], at_ms: number}} Uptime
@@ -22,7 +22,7 @@ const FIRST_ROWS = 20;
 /** How a bar's present state is shown: its style and its word. @type {Record<string, [string, string]>} */
 const BAR_STATES = { up: ["ok", "up"], down: ["down", "down"], off: ["stopped", "held or stopped"] };
 /** @type {Record<string, string>} */
-const ENDINGS = { recovery: "worked again", hold: "held", stop: "stopped", removal: "removed" };
+const ENDINGS = { recovery: "worked again", hold: "held", pause: "paused", stop: "stopped", removal: "removed" };
 
 /** @param {string} selector */
 const input = (selector) => /** @type {HTMLInputElement} */ (document.querySelector(selector));
@@ -81,7 +81,7 @@ function totals(periods, repairs, { length }) {
     wanted && `${Math.floor(1e4 * total("up") / wanted) / 100}% up`,
     total("down") && `${span(total("down"))} down`,
     repairs && counted(repairs, "repair"),
-    total("off") && `${span(total("off"))} held or stopped`,
+    total("off") && `${span(total("off"))} paused, held or stopped`,
     length - recorded >= 1e3 && `${span(length - recorded)} not recorded`,
   ].filter(Boolean).join(" · ");
 }
@@ -126,7 +126,8 @@ function barRow(bar, boots, range) {
     ...repairs.map((repair) => mark(`repair.${repair.result}`, repair.at_ms, repair.text)),
     ...within(bar.outages, range).flatMap((outage) => outageTarget(bar, outage, range)));
 
-  const [style, word] = BAR_STATES[bar.state] ?? ["unknown", "not known"];
+  const isPaused = bar.state === "off" && bar.health === "paused";
+  const [style, word] = isPaused ? ["paused", "paused"] : BAR_STATES[bar.state] ?? ["unknown", "not known"];
   return el("div.bar", el("b", bar.name), state(style, word), el("span.muted", totals(periods, haveRun.length, range)), track, axis(range));
 }
 
@@ -154,7 +155,7 @@ export function chooseFirstRange({ bars, at_ms }) {
 /** @param {Uptime} status */
 export function drawUptime({ bars, boots, at_ms }) {
   showSection("outages", bars);
-  if (!bars) return fill("bars", el("p.muted", "The warden has published no record. As root, run ", el("code", "zeta-bft history --outages --offline"), "."));
+  if (!bars) return fill("bars", el("p.muted", "The warden has published no record. Run ", code("zeta-bft history --outages --offline"), "."));
 
   const length = Number(input("#range :checked").value) * HOUR_MS;
   const range = { from: at_ms - length, now: at_ms, length };
