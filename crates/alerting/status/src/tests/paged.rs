@@ -251,7 +251,8 @@ fn a_problem_that_returns_soon_continues_and_one_that_returns_after_its_notice_i
         .run(70)
         .survey(&[&executor_down()])
         .run(130);
-    assert_eq!(bench.sent, ["129 executor_down since 0", "360 end at 300", "490 executor_down since 370"]);
+    // The gap of 5 s counts against the wait of 120 s.
+    assert_eq!(bench.sent, ["130 executor_down since 0", "360 end at 300", "490 executor_down since 370"]);
 }
 
 #[test]

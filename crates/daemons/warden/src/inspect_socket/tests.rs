@@ -36,9 +36,13 @@ fn receipts(last: u64) -> Receipts {
     receipts
 }
 
-/// Answers one query, as the engine would.
+/// Answers one query, as the engine would. A query for a snapshot is only taken from the queue.
 async fn answer_query(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
-    let Some(EngineCall::Query(query)) = inbox.calls.recv().await else { panic!("expected a query") };
+    let query = match inbox.calls.recv().await {
+        Some(EngineCall::Query(query)) => query,
+        Some(EngineCall::Snapshot(_)) => return,
+        _ => panic!("expected a query"),
+    };
     let view = WardenView {
         instance: WardenInstance(1),
         subjects: Vec::new(),
@@ -143,7 +147,7 @@ async fn a_waiting_query_is_dropped_when_its_client_disconnects() {
     };
     tokio::select! {
         biased;
-        view = socket.quorum(Request::new(v1::QuorumRequest::default())) => drop(view.unwrap()),
+        answer = socket.mailbox.look(|_| ()) => assert!(answer.is_ok()),
         () = looking => {}
     }
     assert!(taken <= QueryLimiter::AT_ONCE + 1, "{taken} queries of disconnected clients came first");
