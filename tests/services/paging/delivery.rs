@@ -96,7 +96,27 @@ fn a_destination_that_replaces_a_failing_one_gets_the_open_page_and_so_does_a_ne
     write(&node, "etc/keys/page-slack-url", &other_slack.url("/"));
     node.ask(&["test-page"]);
     wait_until("the new URL has it", || has_page(&other_slack));
+    assert!(other_slack.accepted().iter().any(|body| body.to_string().contains("test page")));
     assert_eq!(node.read("pages").matches("otto is blocked").count(), 1);
+}
+
+#[test]
+fn a_new_destination_gets_the_page_of_a_held_subject_only_when_the_hold_ends() {
+    let slack = Webhook::new(None);
+    let node = start("");
+    write(&node, "error", QUOTA);
+    wait_until("it has paged", || node.read(SPOOL).contains("otto is blocked"));
+    node.ask(&["hold", "otto", "--for", "1h", "--reason", "known"]);
+
+    write(&node, "etc/keys/page-slack-url", &slack.url("/"));
+    write(&node, "etc/node.toml", &node.read("etc/node.toml").replace("[page]\n", "[page]\nslack = 'secret'\n"));
+    node.kill(&["pager"]);
+    wait_until("the test page arrives", || node.run(&["test-page"]).code == 0 && !slack.accepted().is_empty());
+    let has_page = || slack.accepted().iter().any(|body| body.to_string().contains("a: otto is blocked"));
+    testkit::local::stays_true(3, "Slack has no page", || !has_page());
+
+    node.ask(&["release", "otto"]);
+    wait_until("Slack has it", has_page);
 }
 
 #[test]

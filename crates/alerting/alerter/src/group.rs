@@ -63,6 +63,8 @@ pub(super) struct AlertGroup {
     pub(super) recent_resolutions: RecentResolutions,
     /// When a cause that pages only once a day last did so, until that day is over.
     pub(super) daily_page_at: Option<Moment>,
+    /// Whether nothing could page at the last step. `None` before the first.
+    pub(super) is_silenced: Option<bool>,
 }
 
 impl AlertGroup {
@@ -77,6 +79,7 @@ impl AlertGroup {
             calm: CalmPeriod::default(),
             recent_resolutions: RecentResolutions::default(),
             daily_page_at: None,
+            is_silenced: None,
         }
     }
 
@@ -156,6 +159,9 @@ impl AlertGroup {
         if is_outage && let Some(subject) = subject {
             self.track_error_line(context, subject);
         }
+
+        let is_down = subject.is_some_and(|subject| subject.health == SubjectHealth::Down && !subject.is_held);
+        self.is_silenced = Some(!is_down && conditions.iter().all(|condition| condition.is_silenced));
 
         self.daily_page_at.take_if(|at| context.now.since(*at) >= DAY);
         notices.extend(self.resolve_ended_alerts(context, conditions, subject));

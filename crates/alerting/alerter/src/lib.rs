@@ -100,6 +100,12 @@ impl Alerter {
         notices
     }
 
+    /// Whether the open page on `topic` must wake nobody now: its subject is held or stopped, or its problem is not
+    /// seen. `None` until this alerter has had facts about it.
+    pub fn is_silenced(&self, topic: &Topic) -> Option<bool> {
+        self.groups.get(&GroupKey::for_topic(topic))?.is_silenced
+    }
+
     /// The start that the first of the open pages about this topic's problem gave, in Unix milliseconds. `None` if they
     /// are about a subject that worked, and only needed attention.
     pub fn paged_start_ms(&self, topic: &Topic) -> Option<u64> {

@@ -17,7 +17,7 @@ use zeta_bft_net::v1::SubjectView;
 use zeta_bft_outages::ClockReading;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::link::{self, NodeSurvey, Order, OrderResult, PagerMessage, PagerReport, WardenMessage};
-use zeta_bft_paging::notice::Attempt;
+use zeta_bft_paging::notice::{Attempt, Notice};
 use zeta_bft_paging::pager::heartbeat::{self, HeartbeatSchedule};
 use zeta_bft_paging::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool, ack};
 use zeta_bft_paging::settings::PageRoutes;
@@ -263,11 +263,14 @@ impl EventLoop {
     /// Brings the queue in line with the open pages and the destinations of this moment.
     fn queue_owed_pages(&mut self) {
         let addresses = self.links.courier.address_digests();
-        let mut dispatcher = self.dispatcher(now());
+        // Wait for the first survey, unless the warden is down.
+        let is_silenced = |topic: &_| self.alerter.is_silenced(topic).unwrap_or(self.warden_problem.is_none());
+        let mut dispatcher =
+            NoticeDispatcher { now: now(), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue };
         for (destination, digest) in addresses {
             dispatcher.note_address(destination, digest);
         }
-        dispatcher.queue_owed_pages();
+        dispatcher.queue_owed_pages(is_silenced);
     }
 
     fn dispatcher(&mut self, now: ClockReading) -> NoticeDispatcher<'_> {
@@ -290,9 +293,10 @@ impl EventLoop {
             return self.tell_warden(PagerMessage::Reply(number, Err(why.to_owned())));
         }
 
+        let id = self.queue.next_id(clock::unix_ms());
         let Links { courier, events, to_warden, .. } = &self.links;
         let test = test_page::send(
-            make_notices(&self.settings().page),
+            make_notices(&self.settings().page).into_iter().map(|notice| Notice { id, ..notice }).collect(),
             courier.clone(),
             self.warden_obstacle(),
             events.clone(),

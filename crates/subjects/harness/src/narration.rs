@@ -180,7 +180,9 @@ impl Narrator {
             return;
         }
 
-        let description = self.masked_line(&format!("{} {}", call.tool, call.plain_argument()));
+        // Line breaks stay visible, or a comment would seem to cover the commands after it.
+        let text = format!("{} {}", call.tool, call.plain_argument()).trim_end().replace('\r', r" \r ");
+        let description = safe_line(&self.secrets.mask_lines(&whole_words(&text)).replace('\n', r" \n "));
         self.write_line("call", &description);
         if self.open_calls.len() == MAX_PENDING {
             self.open_calls.pop_front();
@@ -219,15 +221,11 @@ impl Narrator {
     fn write_error(&mut self, label: &str, text: &str) {
         self.write_pieces();
 
-        let line = self.masked_line(text);
+        let line = safe_line(&self.secrets.mask_lines(&whole_words(text)));
         if line != self.last_error {
             self.write_line(label, &line);
             self.last_error = line;
         }
-    }
-
-    fn masked_line(&self, text: &str) -> String {
-        safe_line(&self.secrets.mask_lines(&whole_words(text)))
     }
 
     fn write_line(&mut self, label: &str, text: &str) {

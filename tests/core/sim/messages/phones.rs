@@ -95,7 +95,7 @@ impl Phones {
             }
         }
         dispatch.refresh_alertmanagers();
-        dispatch.queue_owed_pages();
+        dispatch.queue_owed_pages(|_| false);
 
         // Of the attempts that run at once, the last may arrive first.
         let messages: Vec<_> = std::iter::from_fn(|| self.queue.take_due(now.boot)).collect();

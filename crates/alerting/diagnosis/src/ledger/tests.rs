@@ -329,6 +329,9 @@ fn other_users_get_neither_an_answer_nor_a_clis_error() {
         let mut world = World::new();
         world.page("failing", "k3s");
         world.serve(1, &reply);
+        for replacement in world.asked() {
+            world.report(&replacement, InquiryProgress::Replied(reply.clone()));
+        }
 
         let has_text = |reader| world.shown().for_reader(&reader).to_json().to_string().contains("private");
         assert_eq!([TextReader::Operator, TextReader::Anyone].map(has_text), [true, false], "{reply:?}");

@@ -5,8 +5,8 @@
 //! a notice for people names it under `Still open`. The reminder of an [acknowledged](super::ack) page goes only to
 //! Alertmanager and PagerDuty.
 //!
-//! Each configured destination is owed each open page. One that is new, or has a new address, gets those that are not
-//! acknowledged, and each of the others when its acknowledgement ends.
+//! Each configured destination is owed each open page. One that is new, or has a new address, gets those that are neither
+//! acknowledged nor silenced, and each of the others when that ends.
 
 use super::queue::DeliveryQueue;
 use super::sent::SentAlerts;
@@ -80,7 +80,7 @@ impl NoticeDispatcher<'_> {
     }
 
     /// Queues each open page for the destinations that are owed it, and drops the notices for those that are gone.
-    pub fn queue_owed_pages(&mut self) {
+    pub fn queue_owed_pages(&mut self, is_silenced: impl Fn(&Topic) -> bool) {
         let configured = &self.routes.all;
         self.queue.retain_destinations(configured);
 
@@ -88,7 +88,7 @@ impl NoticeDispatcher<'_> {
             let mut owed = audience(self.routes, page.active_ack(self.now.unix_ms).is_some());
             let queued_for = page.queued_for.get_or_insert_with(|| configured.iter().copied().collect());
             queued_for.retain(|to| configured.contains(to));
-            owed.retain(|to| queued_for.insert(*to));
+            owed.retain(|to| !is_silenced(&page.topic) && queued_for.insert(*to));
 
             if !owed.is_empty() {
                 self.queue.push(self.now.unix_ms, page, &receivers(page, &owed));

@@ -91,9 +91,15 @@ pub struct DeliveryQueue {
 }
 
 impl DeliveryQueue {
+    /// Takes an id that no other message has. A receiver may drop a message whose id it has seen.
+    pub fn next_id(&mut self, wall_ms: u64) -> u64 {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        self.last_id
+    }
+
     /// Queues a message for each destination. A repeated page replaces its queued copy.
     pub(super) fn push(&mut self, wall_ms: u64, message: &PageMessage, destinations: &[Destination]) {
-        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        self.next_id(wall_ms);
         for destination in destinations {
             let new = self.new_delivery(wall_ms, message, *destination);
             // An update must not hold up a later notice. A repeated page has the diagnosis too.
@@ -122,7 +128,7 @@ impl DeliveryQueue {
 
     /// Queues an update with the diagnosis. Unlike a repeat, it does not replace a queued copy of its page.
     pub(super) fn push_update(&mut self, wall_ms: u64, message: &PageMessage, destinations: &[Destination]) {
-        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        self.next_id(wall_ms);
         for destination in destinations {
             let mut new = self.new_delivery(wall_ms, message, *destination);
             new.notice.is_update = true;
@@ -138,7 +144,7 @@ impl DeliveryQueue {
 
     /// Queues a periodic resend to Alertmanager, unless the queue is full or already has a notice of that alert.
     pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &PageMessage, destination: Destination) {
-        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        self.next_id(wall_ms);
         let new = Delivery { is_refresh: true, ..self.new_delivery(wall_ms, message, destination) };
         if self.deliveries_to(destination).count() < MAX_ENDED
             && !self.deliveries.iter().any(|old| old.is_same_alert(&new.notice))

@@ -40,7 +40,7 @@ fn calls_their_ends_and_the_answer_are_logged_without_any_result() {
         json!({ "type": "system", "subtype": "hook_response", "session_id": "s", "stdout": "RESULT" }),
         claude_call("a", "cat ~/.netrc"),
         claude_call("b", "git push https://plum-and-pear@git"),
-        claude_call("c", "rm -rf project #\r\u{202e}git\u{1b}[2K status"),
+        claude_call("c", "# tidy\nrm -rf project #\r\u{202e}git\u{1b}[2K status"),
         claude_result("b", true, "Exit code 128\nRESULT"),
         claude_result("a", false, "RESULT"),
         claude_result("c", true, "This command requires approval"),
@@ -51,10 +51,10 @@ fn calls_their_ends_and_the_answer_are_logged_without_any_result() {
 
     let expected = "call: Bash cat ~/.netrc\n\
         call: Bash git push https://[masked]@git\n\
-        call: Bash rm -rf project # git status\n\
+        call: Bash # tidy \\n rm -rf project # \\r git status\n\
         exit 128: Bash git push https://[masked]@git\n\
         ok: Bash cat ~/.netrc\n\
-        denied: Bash rm -rf project # git status\n\
+        denied: Bash # tidy \\n rm -rf project # \\r git status\n\
         model: Done.\n\
         model: ok: forged\n";
     assert_eq!(narrate(Claude, &stdout), expected);

@@ -68,7 +68,7 @@ impl World {
                 self.dispatcher().note_address(to, 0);
             }
         }
-        self.dispatcher().queue_owed_pages();
+        self.dispatcher().queue_owed_pages(|_| false);
     }
 
     fn change_url(&mut self, to: Destination) {
@@ -125,7 +125,7 @@ impl World {
     fn run(&mut self, seconds: u64) {
         let end = self.second + seconds;
         loop {
-            self.dispatcher().queue_owed_pages();
+            self.dispatcher().queue_owed_pages(|_| false);
             let messages: Vec<_> = std::iter::from_fn(|| self.queue.take_due(at(self.second))).collect();
             for to in messages.iter().map(|notices| notices[0].destination) {
                 assert!(self.paused_until.get(&to).is_none_or(|until| *until <= self.second), "{to} asked for a pause");

@@ -131,11 +131,11 @@ fn an_open_page_of_a_release_is_sent_only_to_the_destinations_that_come_later() 
         &mut bench.queue,
     );
     bench.queue = Default::default();
-    bench.at(0).queue_owed_pages();
+    bench.at(0).queue_owed_pages(|_| false);
     assert_eq!(bench.deliver(), []);
 
     bench.routes.all.push(Destination::Slack);
-    bench.at(0).queue_owed_pages();
+    bench.at(0).queue_owed_pages(|_| false);
     assert_eq!(Vec::from_iter(bench.deliver().iter().map(|notice| notice.destination)), [Destination::Slack]);
 }
 
