@@ -107,7 +107,7 @@ fn an_upgraded_node_still_knows_which_repairs_helped() {
 
 #[test]
 fn an_upgraded_node_keeps_the_start_of_an_outage_that_has_paged() {
-    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9, V0_10] {
+    for release in [V0_4, V0_5, V0_6, V0_7, V0_8, V0_9] {
         let mut node = Node::with_outage(release);
         let paged_ms = json(&node.read(node.pages_file()))["alerts"][0]["outage"]["since_ms"].as_u64().unwrap();
 
@@ -117,6 +117,18 @@ fn an_upgraded_node_keeps_the_start_of_an_outage_that_has_paged() {
         let start_ms = record().subjects["lior"].outages.last().unwrap().start_ms;
         assert!(start_ms.abs_diff(paged_ms) < 2000, "{start_ms}, but the page said {paged_ms}");
     }
+}
+
+#[test]
+fn an_upgraded_node_keeps_the_start_that_its_log_has() {
+    let mut node = Node::with_outage(V0_10);
+    let paths = Paths::below(&node.path(""));
+    let record = || zeta_bft_published::outages::read(&paths).unwrap_or_default();
+    let released = record();
+
+    node.start_agents();
+    node.wait_for("the log is written", |_| record().alive_ms > released.alive_ms);
+    assert_eq!(record().subjects["lior"].outages[0].start_ms, released.subjects["lior"].outages[0].start_ms);
 }
 
 #[test]

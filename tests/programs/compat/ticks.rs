@@ -26,7 +26,7 @@ fn the_released_tick_log_is_read_whole_and_listed_as_its_release_listed_it() {
     let details: Vec<TickDetails> = lines("files/tick-details.jsonl").iter().map(|line| read_whole(line)).collect();
     assert_eq!((ticks[0].tool_calls, details[0].calls.len()), (Some(2), 2));
 
-    let today = json_lines(&node.stdout("ticks otto --json --since 100y")).into();
+    let today = json_lines(&node.stdout("ticks otto --json --since 2027-01-01")).into();
     let listed = json_lines(&V0_10.read("files/ticks.json")).into();
     assert!(contains(&today, &listed), "released: {listed}\nnow: {today}");
 }

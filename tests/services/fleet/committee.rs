@@ -73,8 +73,9 @@ fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
     let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
     std::fs::create_dir(b.file("etc/fleet")).unwrap();
     std::fs::write(b.file("etc/fleet/client.crt"), certificate.pem()).unwrap();
-    b.start_committee();
+    b.start_up();
     wait_until("it pages", || b.read("pages").contains("client.crt expires in 10 days"));
+    wait_until("it is listed", || b.run(&["status"]).text.contains("client.crt expires in 10 days"));
     assert_eq!(fleet_findings(&b), ["etcd", "not-enrolled", "certificate", "certificate-expires"]);
 }
 

@@ -31,7 +31,8 @@ fn an_acknowledged_page_sends_no_reminder_after_a_reboot_but_its_news_and_its_en
     for (args, code, part) in [
         (&["ack", "lior"][..], 1, "no open page names `lior`; open: otto"),
         (&["ack", "--undo"], 1, "no page is acknowledged"),
-        (&["ack", "--for", "12M"], 2, "1 s to 30 days"),
+        (&["ack", "--for", "12months"], 2, "1 s to 30 days"),
+        (&["ack", "--for", "12M"], 2, "`M` is ambiguous"),
         (&["ack", "--reason", "a\nb"], 1, "one non-empty line"),
         (&["ack", "Otto", "--reason", "until Monday"], 0, "\n  otto is blocked"),
         (&["ack", "--undo"], 0, "No longer acknowledged:\n  otto is blocked"),

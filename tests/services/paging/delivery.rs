@@ -30,7 +30,7 @@ fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_m
     write(&node, "error", QUOTA);
     wait_until("it is retried", || webhook.requests().len() >= 2 && undelivered(&node, 1));
     wait_until("the command has it", || {
-        node.read("pages").lines().count() == 1 && !node.read(SPOOL).contains("\"command\"")
+        node.read("pages").lines().count() == 1 && !node.read(SPOOL).contains(r#""destination":"command""#)
     });
     wait_until("status lists it", || node.run(&["status"]).text.contains("undelivered to the destination webhook"));
     let status = node.run(&["status"]).text;

@@ -55,7 +55,7 @@ fn the_digest_has_repairs_holds_counts_across_a_restart_and_only_a_harmless_repo
 
     node.ask(&["hold", "vera", "--reason", "new disk"]);
     let text = await_digest(&node, &["1 outage, 1 repair; 1 open problem", ": vera is held by ", "new disk"]);
-    assert!(text.contains(": \"otto tells @\u{200b}here of K3S_TOKEN=") && !text.contains("s3cret"), "{text}");
+    assert!(text.contains(r#": "otto tells @\u200bhere of K3S_TOKEN="#) && !text.contains("s3cret"), "{text}");
     assert!(text.contains("no destination takes the digest"), "{text}");
     assert_eq!(text.matches("Its model wrote").count(), 1, "{text}");
 

@@ -10,4 +10,6 @@ pub mod pager;
 mod saved_state;
 pub mod send;
 pub mod settings;
+#[cfg(test)]
+mod tests;
 pub mod url;

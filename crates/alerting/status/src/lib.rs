@@ -8,6 +8,7 @@
 mod advice;
 pub mod agreement;
 pub mod committee;
+mod ends;
 pub mod health;
 pub mod history_fields;
 mod missing_votes;

@@ -4,7 +4,7 @@
 //! * A problem starts when its source says so, or else when it is first listed. A restart of the warden keeps that
 //!   start. A reboot keeps it only if the problem's page is open.
 //! * Problems that share a page share its start, and that start stays while the page is open.
-//! * A problem that may page ends only on [evidence](crate::problems::ends). If it returns soon, it continues.
+//! * A problem that may page ends only on evidence, which `ends.rs` finds. If it returns soon, it continues.
 //! * An open page that the log does not know is taken in with the start that it gave. That happens after an upgrade, or
 //!   if the log was lost.
 

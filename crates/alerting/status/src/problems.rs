@@ -29,7 +29,6 @@ pub mod collectors;
 pub(crate) mod core_facts;
 pub(crate) mod crashes;
 pub mod disk;
-pub(crate) mod ends;
 pub(crate) mod excuses;
 pub mod executor;
 pub mod fleet;

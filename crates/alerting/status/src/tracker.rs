@@ -5,9 +5,9 @@
 
 use super::ViewContext;
 use super::committee::{self, WardenKnowledge};
+use super::ends::{self, EndEvidenceFinder};
 use super::overview::NodeOverview;
 use super::problem_log::{ProblemLog, StoredProblems};
-use super::problems::ends::{self, EndEvidenceFinder};
 use super::problems::node_watch::{self, OpenPage};
 use super::problems::{Problem, Severity, core_facts, crashes, excuses, fleet, jobs, pages, recovering};
 use super::site::LocalSetup;

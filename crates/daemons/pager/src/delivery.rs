@@ -135,7 +135,7 @@ impl Courier {
             writers.spawn(async move { (position, (notice.clone(), courier.write_text(notice).await)) });
         }
         let written: Vec<_> = BTreeMap::from_iter(writers.join_all().await).into_values().collect();
-        Ok(Notice::joined(&self.settings().node, &written).ok_or("there is nothing to send")?)
+        Ok(Notice::joined(&self.settings().node, &written, send::fits_whole).ok_or("there is nothing to send")?)
     }
 
     /// Collects the daily digest, and shortens it to what the notice's destination accepts.

@@ -42,7 +42,7 @@ pub fn build_command(
 ) -> CliCommand {
     let adapter = cli.adapter();
     let schema = question.answer_schema().to_string();
-    let kept = model_options(cli, tick_argv);
+    let kept = tools_off::model_options(cli, tick_argv);
     let mode = &adapter.question;
     let context = QuestionContext { schema: &schema, directory, kept_options: &kept, read_config: &read_config };
     let extras = (mode.extras)(&context);
@@ -63,24 +63,4 @@ pub fn build_command(
     // Pass a private prompt on standard input, because every local user can read a command line.
     argv.extend(mode.stdin_flag.map(str::to_owned));
     CliCommand { argv, file, stdin: Some(question.prompt()) }
-}
-
-/// The options that select the model and its endpoint, as flag and value pairs. They are taken from the command line of
-/// a normal tick.
-pub(crate) fn model_options(cli: Harness, tick_argv: &[String]) -> Vec<[&str; 2]> {
-    let words: Vec<_> = tick_argv.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
-    let keeps_option = cli.adapter().question.keeps_option;
-
-    let mut kept = Vec::new();
-    for (index, &word) in words.iter().enumerate() {
-        let (flag, value) = match (word.split_once('='), words.get(index + 1)) {
-            (Some(option), _) => option,
-            (None, Some(&next_word)) => (word, next_word),
-            (None, None) => continue,
-        };
-        if matches!(flag, "--model" | "-m") || keeps_option(flag, value) {
-            kept.push([flag, value]);
-        }
-    }
-    kept
 }

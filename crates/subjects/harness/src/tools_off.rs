@@ -3,7 +3,6 @@
 use crate::Harness;
 use crate::adapter::{QuestionContext, QuestionExtras, option_words};
 use crate::brief::REPORT_PROMPT;
-use crate::question::model_options;
 use crate::sessions::flag_name;
 use std::path::Path;
 
@@ -39,6 +38,26 @@ pub fn for_tick(
     let written = option_words(argv);
     extras.arguments.retain(|flag| !written.contains(&flag_name(flag)));
     extras
+}
+
+/// The options that select the model and its endpoint, as flag and value pairs. They are taken from the command line of
+/// a normal tick.
+pub(crate) fn model_options(cli: Harness, tick_argv: &[String]) -> Vec<[&str; 2]> {
+    let words: Vec<_> = tick_argv.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
+    let keeps_option = cli.adapter().question.keeps_option;
+
+    let mut kept = Vec::new();
+    for (index, &word) in words.iter().enumerate() {
+        let (flag, value) = match (word.split_once('='), words.get(index + 1)) {
+            (Some(option), _) => option,
+            (None, Some(&next_word)) => (word, next_word),
+            (None, None) => continue,
+        };
+        if matches!(flag, "--model" | "-m") || keeps_option(flag, value) {
+            kept.push([flag, value]);
+        }
+    }
+    kept
 }
 
 #[cfg(test)]

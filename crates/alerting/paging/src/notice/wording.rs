@@ -2,7 +2,6 @@
 
 use super::{Notice, NoticeKind, short_name};
 use crate::destination::Destination;
-use crate::send::fits_whole;
 use zeta_bft_status::page_text::{JoinedPage, PageField, PageLayout, PageText};
 
 impl Notice {
@@ -29,7 +28,11 @@ impl Notice {
 
     /// One message for as many of `all` as its destination takes, from the first on, and their number. It is critical
     /// if any of them is.
-    pub fn joined(node: &str, all: &[(Self, PageText)]) -> Option<(Self, usize)> {
+    pub fn joined(
+        node: &str,
+        all: &[(Self, PageText)],
+        fits_whole: fn(Destination, &str) -> bool,
+    ) -> Option<(Self, usize)> {
         let (first, first_text) = all.first()?;
         let start = first.headline_prefix(node);
         let pages: Vec<_> = all

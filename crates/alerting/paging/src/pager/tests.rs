@@ -1,6 +1,5 @@
 mod acks;
 pub(crate) mod incidents;
-mod owed;
 pub(super) mod released;
 mod storms;
 
@@ -19,7 +18,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// A sample spool file in format version 1. Every later release must be able to read it.
 const SPOOL_V1: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null}],"queue":[{"notice":{"id":5,"destination":"webhook","topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null},"queued_ms":5,"error":"HTTP 503"}]}"#;
 
-fn at(seconds: u64) -> Timestamp {
+pub(crate) fn at(seconds: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_secs(seconds)
 }
 

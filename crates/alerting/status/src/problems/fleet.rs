@@ -129,7 +129,7 @@ fn is_silent(facts: &WardenFacts, fleet: &FleetFacts) -> bool {
 }
 
 /// Whether the fleet process has reported that the problem with this `cause` is over, or the node has left the fleet.
-pub(super) fn has_cleared(facts: &WardenFacts, cause: Cause) -> bool {
+pub(crate) fn has_cleared(facts: &WardenFacts, cause: Cause) -> bool {
     let Some(fleet) = &facts.fleet else { return true };
     let Some(cleared) = &fleet.cleared else { return false };
     !is_silent(facts, fleet)

@@ -43,7 +43,7 @@ fn a_joined_message_names_every_subject_and_says_each_error_once() {
         (PageMessage { is_warning: name == "a", ..PageMessage::new(topic, text.clone(), 0) }.into_notice(0, Ntfy), text)
     });
 
-    let (joined, _) = Notice::joined("n", &pages).unwrap();
+    let (joined, _) = Notice::joined("n", &pages, |_, text| text.len() <= 4096).unwrap();
     let lines = [
         "n: 4 problems: a, b, c and 1 more",
         r#"a is down: "no database""#,
@@ -62,6 +62,6 @@ fn pages_that_say_different_things_are_not_called_alike() {
         (PageMessage::new(topic, headline.into(), 0).into_notice(0, Ntfy), headline.into())
     });
 
-    let text = Notice::joined("n", &pages).unwrap().0.text;
+    let text = Notice::joined("n", &pages, |_, text| text.len() <= 4096).unwrap().0.text;
     assert!(text.contains("\nended: a is down for 3 s\nb is down for 3 s\nLikewise: c\n"), "{text}");
 }

@@ -2,11 +2,14 @@
 //!
 //! The judge reads only the requests that the destinations get. `ZETA_BFT_SEED` replays one seed.
 
-use super::*;
-use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::Ack;
-use crate::pager::NoticeDispatcher;
+use crate::destination::Destination::{
+    self, Alertmanager, Discord, Ntfy, PagerDuty, Program, Slack, Telegram, Webhook,
+};
+use crate::notice::{Ack, Attempt, Notice, Topic};
 use crate::pager::ack::AckOrder;
+use crate::pager::tests::at;
+use crate::pager::{DeliveryQueue, NoticeDispatcher, SentAlerts, Spool};
+use crate::send::fits_whole;
 use crate::send::tests::{request_text, response};
 use crate::settings::PageRoutes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +35,7 @@ struct World {
     /// Each destination's HTTP status and `Retry-After`. It accepts messages if it has none.
     answers: BTreeMap<Destination, (u16, Option<u64>)>,
     paused_until: BTreeMap<Destination, u64>,
+    addresses: BTreeMap<Destination, u64>,
     open: BTreeSet<String>,
     /// The names in the pages that each destination has accepted, since the problem began.
     named: BTreeSet<(Destination, String)>,
@@ -64,19 +68,17 @@ impl World {
         self.paused_until.retain(|to, _| all.contains(to));
         self.routes = PageRoutes { resolving: all.clone(), all, has_severities: true };
         for to in self.routes.all.clone() {
-            if !self.sent.addresses.contains_key(&to) {
-                self.dispatcher().note_address(to, 0);
-            }
+            let digest = *self.addresses.entry(to).or_default();
+            self.dispatcher().note_address(to, digest);
         }
         self.dispatcher().queue_owed_pages(|_| false);
     }
 
     fn change_url(&mut self, to: Destination) {
-        if let Some(digest) = self.sent.addresses.get(&to).copied() {
-            self.named.retain(|(other, _)| *other != to);
-            self.paused_until.remove(&to);
-            self.dispatcher().note_address(to, digest + 1);
-        }
+        let digest = *self.addresses.entry(to).and_modify(|digest| *digest += 1).or_default();
+        self.named.retain(|(other, _)| *other != to);
+        self.paused_until.remove(&to);
+        self.dispatcher().note_address(to, digest);
     }
 
     fn restart(&mut self) {
@@ -146,7 +148,7 @@ impl World {
     fn receive(&mut self, notices: &[Notice]) -> Attempt {
         let text = |notice: &Notice| PageText { fields: notice.fields.clone(), ..notice.text.as_str().into() };
         let written: Vec<_> = notices.iter().map(|notice| (notice.clone(), text(notice))).collect();
-        let (message, named) = Notice::joined("n", &written).unwrap();
+        let (message, named) = Notice::joined("n", &written, fits_whole).unwrap();
         let to = message.destination;
         let request = request_text(&message);
 
@@ -237,7 +239,7 @@ fn pages_outlast_five_minutes_of_rejections() {
 fn an_open_page_is_never_given_up_and_a_rejecting_destination_is_tried_once_an_hour() {
     let mut world = World::new(&[Webhook]);
     world.answers.insert(Webhook, (401, None));
-    (0..MAX_ENDED + 10).for_each(|number| world.page(&service(number)));
+    (0..200).for_each(|number| world.page(&service(number)));
     world.run(9 * DAY);
 
     let last_day: Vec<_> =

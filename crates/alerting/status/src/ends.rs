@@ -1,8 +1,8 @@
 //! Finds the evidence that a problem is over, once it is no longer listed. Until there is any, its open page is listed
 //! in its place.
 
-use super::{Problem, Severity, fleet};
 use crate::problem_log::{UnlistedPage, end_evidence};
+use crate::problems::{Problem, Severity, fleet};
 use crate::site::is_declared_stopped;
 use crate::warnings::{self, WarningReports};
 use std::collections::BTreeMap;
