@@ -21,7 +21,9 @@ impl Node {
     #[track_caller]
     pub fn page(&self, cause: &str) -> String {
         let sent = self.pages.iter().rfind(|sent| sent.cause.as_str() == cause);
-        format!("{:?}", sent.unwrap_or_else(|| panic!("{:#?}", self.pages)))
+        let sent = sent.unwrap_or_else(|| panic!("{:#?}", self.pages));
+        // Only the form that the pager gets has the subject's own text.
+        format!("{sent:?} {}", serde_json::json!(sent.subject))
     }
 
     pub fn gate(&mut self, grant: Option<SlotGrant>) -> FleetGateStatus {
