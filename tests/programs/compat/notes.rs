@@ -1,7 +1,7 @@
 //! Tests that the notes of earlier releases' wrappers open without loss. A wrapper keeps running until its tick ends, so a
 //! newer warden reads them.
 
-use crate::{Release, V0_5, V0_6, V0_7, V0_8};
+use crate::{Release, V0_5, V0_6, V0_8};
 use std::fs;
 use testkit::whole::assert_whole;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -43,11 +43,6 @@ fn notes_on_rules_that_are_not_in_force_and_on_the_end_of_a_login_are_read_whole
 
     let restored = &read(V0_6, "exposed").settings[0];
     assert!(matches!(restored.stage, SettingsStage::Restored { was_exposed: true, .. }));
-}
-
-#[test]
-fn a_note_on_the_cost_limit_is_read_whole() {
-    assert!(read(V0_7, "cost-limit").is_at_cost_limit);
 }
 
 #[test]

@@ -78,12 +78,9 @@ pub struct WrapperNotes {
     pub error_names_changed_files: bool,
     /// Why ticks are being skipped.
     pub idle: Option<IdleReason>,
-    /// Whether the daily cost limit is reached. It is only read, from the notes of earlier releases; see `spent_limit`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_at_cost_limit: bool,
     /// What counts towards the daily limits. `None` with guard posts, which keep the counts.
     pub used: Option<DailyUse>,
-    /// The daily limit that is used up. Always `None` with guard posts, and from releases up to 0.7.0.
+    /// The daily limit that is used up. Always `None` with guard posts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spent_limit: Option<SpentLimit>,
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.

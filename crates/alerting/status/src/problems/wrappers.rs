@@ -63,8 +63,7 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
         };
         Problem::new(Cause::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
-    let is_spent = notes.is_at_cost_limit || notes.spent_limit.is_some();
-    let cost = is_spent.then(|| cost_limit_problem(name.as_str(), notes.spent_limit, &table));
+    let cost = notes.spent_limit.map(|spent| cost_limit_problem(name.as_str(), Some(spent), &table));
     let silence = notes.is_silent.then(|| silent_cli_problem(name));
     let calls = notes.calls.as_ref().map(|calls| failing_calls_problem(name, calls));
     let cli = notes.cli.as_ref().map(|change| cli_change_problem(name, change, uid));
