@@ -108,14 +108,6 @@ fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
         node.wait_for(&line, |_| node.read("pages").contains(&line));
     }
 
-    // `loaded.json` records which settings a daemon runs with. A wrapper's file must match the one from the old
-    // release, or `zeta-bft apply` would restart the wrapper after an upgrade. Skip the other daemons, because their
-    // files depend on etcd's address.
-    for daemon in ["wrap-lior", "wrap-otto", "wrap-vera"] {
-        let mut released = json(&node.read(&format!("loaded/{daemon}.json")));
-        released.as_object_mut().unwrap().remove("pid");
-        assert!(contains(&json(&node.read(&format!("run/{daemon}/loaded.json"))), &released), "{daemon}");
-    }
     node.stop();
     assert!(contains(&json(&node.read("state/fleet/state.json")), &json(&fleet)));
 

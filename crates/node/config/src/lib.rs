@@ -33,7 +33,6 @@ pub mod ports;
 pub mod probe;
 pub mod problems;
 pub mod program;
-mod released_digest;
 pub mod roster;
 pub mod settings;
 pub mod status_page;

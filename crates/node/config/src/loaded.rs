@@ -8,7 +8,7 @@
 
 use super::program::ProgramBuild;
 use super::wrapper::WrapperSettings;
-use super::{Settings, fallback, released_digest, roster};
+use super::{Settings, fallback, roster};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,8 +58,6 @@ pub struct LoadedConfigStamp {
     personas: BTreeSet<String>,
     /// `None` in the files of releases before 0.3.0.
     program: Option<ProgramBuild>,
-    /// The digest of a wrapper's settings. `None` for other daemons, and in the files of releases up to 0.7.0.
-    wrapper: Option<String>,
 }
 
 impl LoadedConfigStamp {
@@ -102,18 +100,13 @@ impl ConfigSnapshot {
 
     /// Whether the daemon that wrote `loaded` must restart to use this snapshot's configuration.
     pub fn requires_restart(&self, loaded: &LoadedConfigStamp, daemon: &Daemon, paths: &Paths) -> bool {
-        if let (Daemon::Wrapper(persona), Some(digest)) = (daemon, &loaded.wrapper)
-            && !loaded.is_old_version(paths)
-        {
-            return self.wrappers.get(persona) != Some(digest);
+        // The digest of a wrapper's settings differs between builds. `apply` restarts every old version anyway.
+        if matches!(daemon, Daemon::Wrapper(_)) && loaded.is_old_version(paths) {
+            // Under systemd, each agent has its own user, for which a wrapper reserves connections.
+            let reserves_connections = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
+            return reserves_connections && !self.persona_names().is_subset(&loaded.personas);
         }
-
-        // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
-        // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
-        let reserves_connections =
-            matches!(daemon, Daemon::Wrapper(_)) && ServiceManager::for_paths(paths) == ServiceManager::Systemd;
-        let lacks_a_user = reserves_connections && !self.persona_names().is_subset(&loaded.personas);
-        loaded.digest != self.digest_for(daemon) || lacks_a_user
+        self.digest_for(daemon).as_ref() != Some(&loaded.digest)
     }
 
     fn persona_names(&self) -> BTreeSet<String> {
@@ -121,31 +114,33 @@ impl ConfigSnapshot {
         tables.flat_map(|personas| personas.keys().cloned()).collect()
     }
 
-    /// Hashes what `daemon` reads only at its start: its part of the files and, if it uses one, the roster.
-    fn digest_for(&self, daemon: &Daemon) -> String {
-        let has_posts = self.files.iter().any(|file| file.contains_key("posts"));
-        let parts = self.files.iter().map(|file| keys_read_at_start(daemon, file, has_posts));
-        let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
-        let uses_roster = !matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_));
-        let roster = uses_roster.then_some(self.roster.0);
-        Digest::sha256(&serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise"))
-            .to_string()
+    /// Hashes what `daemon` reads only at its start: its part of the files and, if it uses one, the roster. `None` for
+    /// a wrapper that is not in this snapshot.
+    fn digest_for(&self, daemon: &Daemon) -> Option<String> {
+        let (keys_read_at_start, roster): (fn(Table) -> Table, _) = match daemon {
+            Daemon::Wrapper(persona) => return self.wrappers.get(persona).cloned(),
+            Daemon::Post(_) => (keys_read_by_post, None),
+            Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {
+                (keys_read_by_committee, Some(self.roster.0))
+            }
+        };
+
+        let parts: Vec<_> = self.files.iter().cloned().map(keys_read_at_start).filter(|part| !part.is_empty()).collect();
+        let bytes = serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise");
+        Some(Digest::sha256(&bytes).to_string())
     }
 }
 
-/// Returns the part of `file` that `daemon` reads only at its start, so that changes to other keys do not restart the
-/// daemon. The warden reads `[page]` again before each page, and once a minute.
-fn keys_read_at_start(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
-    let mut part = file.clone();
-    match daemon {
-        Daemon::Wrapper(persona) => return released_digest::part_read_by_wrapper(persona, file, has_posts),
-        Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "page_digest" | "tcp")),
-        Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {
-            part.retain(|key, _| !matches!(key, "page" | "page_digest"));
-            remove_tick_keys(&mut part);
-        }
-    }
-    part
+fn keys_read_by_post(mut file: Table) -> Table {
+    file.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "page_digest" | "tcp"));
+    file
+}
+
+/// Leaves out the keys whose changes need no restart. The pager reads `[page]` again before each page.
+fn keys_read_by_committee(mut file: Table) -> Table {
+    file.retain(|key, _| !matches!(key, "page" | "page_digest"));
+    remove_tick_keys(&mut file);
+    file
 }
 
 /// Removes the keys of personas that only wrappers and guard posts read. The NixOS module uses the same list.
@@ -197,10 +192,9 @@ fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper_digest: Option<Stri
             ConfigSnapshot::without_wrappers(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
         let loaded = LoadedConfigStamp {
             pid: std::process::id(),
-            digest: snapshot.digest_for(daemon),
+            digest: wrapper_digest.or_else(|| snapshot.digest_for(daemon)).unwrap_or_default(),
             personas: snapshot.persona_names(),
             program: ProgramBuild::running(),
-            wrapper: wrapper_digest,
         };
 
         zeta_bft_host::files::create_directories(runtime_directory(paths, daemon), 0o755)?;

@@ -46,19 +46,13 @@ fn an_edit_of_page_is_in_force_without_a_restart() {
 }
 
 #[test]
-fn mode_restarts_a_wrapper_from_before_an_upgrade_only_for_its_own_edits() {
+fn only_apply_restarts_a_wrapper_from_before_an_upgrade() {
     let node = idle_node();
-    let change_file = |persona: &str, change: fn(&mut Value)| {
-        let file = node.file(&format!("run/wrap-{persona}/loaded.json"));
-        let mut loaded = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-        change(&mut loaded);
-        fs::write(file, loaded.to_string()).unwrap();
-    };
-    change_file("otto", |released| drop(released.as_object_mut().unwrap().remove("wrapper")));
-    change_file("lior", |other_build| {
-        other_build["wrapper"] = "another digest".into();
-        other_build["program"]["bytes"] = 1.into();
-    });
+    let file = node.file("run/wrap-lior/loaded.json");
+    let mut other_build: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    other_build["digest"] = "another digest".into();
+    other_build["program"]["bytes"] = 1.into();
+    fs::write(file, other_build.to_string()).unwrap();
 
     assert!(!restarts_a_wrapper(&node, &["mode", "observe"]));
     assert!(restarts_a_wrapper(&node, &["apply"]));
