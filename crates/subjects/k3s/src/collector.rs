@@ -45,7 +45,7 @@ use details::DetailsWatch;
 use etcd::EtcdWatch;
 use files::{FileFacts, K3sFileChecker};
 use journal::JournalReader;
-use report::{RootFacts, SeenRun, publish, publish_details};
+use report::{RootFacts, SeenRun, publish};
 use schedule::CheckSchedule;
 use stale_mount::StaleMountWatch;
 use std::collections::BTreeMap;
@@ -253,10 +253,8 @@ impl SubjectCollector {
         };
 
         let WatchedSubject { subject, place, readers, .. } = &self.watched;
-        let details_result = publish_details(place, readers, clock::now(), details);
-        let facts_result =
-            publish(place, readers, subject, self.boot, self.latest.files_checked_at, &self.latest.facts_to_publish());
-        if let Err(error) = facts_result.and(details_result)
+        let facts = RootFacts { details, ..self.latest.facts_to_publish() };
+        if let Err(error) = publish(place, readers, subject, self.boot, self.latest.files_checked_at, &facts)
             && let Some(unsaid) = self.publish_error_throttle.say(now)
         {
             warn!(%subject, place = %place.display(), %error, unsaid, "cannot publish the k3s sample");

@@ -146,7 +146,6 @@ pub(crate) struct NodeExperience {
 
 struct DiskFacts {
     root: RootFacts,
-    details: RootDetails,
     identity: Result<Arc<TlsIdentity>, String>,
     unreadable: BTreeMap<FactSource, String>,
 }
@@ -403,9 +402,8 @@ impl K3sObserver {
     /// and after probing, to detect a restart in between.
     pub(crate) async fn take_sample(&mut self, current_run: impl Fn() -> Option<UnitRun>) -> Sample {
         let run_before = current_run();
-        let mut details = RootDetails::default();
-        let mut root_facts = self.read_root_facts(&mut details).await;
-        self.retarget_probes(&details);
+        let mut root_facts = self.read_root_facts().await;
+        self.retarget_probes(&root_facts.details);
         let clock_synchronised = self.clock_prober.as_mut().and_then(ClockSyncProber::poll_synchronised);
 
         let this = &*self;
@@ -431,7 +429,7 @@ impl K3sObserver {
             request::probe_http(this.kubelet.as_ref(), "/healthz", timeout),
             request::probe_http(this.kube_proxy.as_ref(), "/livez", timeout),
             this.probe_other_servers(),
-            this.query_servers_directly(&details.servers),
+            this.query_servers_directly(&root_facts.details.servers),
             this.query_former_nodes(),
         );
         self.former_nodes = former_nodes;
@@ -439,14 +437,14 @@ impl K3sObserver {
         let run_after = current_run();
         let is_same_run = run_before.map(|unit| unit.run) == run_after.map(|unit| unit.run);
         if self.is_report_outdated(&root_facts, run_after) {
-            root_facts = self.read_root_facts(&mut details).await;
+            root_facts = self.read_root_facts().await;
         }
         self.is_awaiting_collector = self.should_wait_for_collector(&root_facts, run_after);
         if let Some(killed) = [run_after, run_before].into_iter().flatten().find(|unit| unit.killed) {
             self.last_killed_run = Some(killed.run.invocation);
         }
 
-        let RootFacts { files, fatal, .. } = root_facts;
+        let RootFacts { files, fatal, mut details, .. } = root_facts;
         let mut certificates = files.certificates;
         if let Ok(identity) = &self.identity {
             certificates.extend(identity.authorities.iter().cloned());
@@ -597,8 +595,8 @@ impl K3sObserver {
     }
 
     /// Returns the facts in the collector's report. Without a usable report, reads the k3s files that this process may
-    /// read. Also reloads `details` and the probes' CA and credential. On a timeout, those keep their old values.
-    async fn read_root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
+    /// read. Also reloads the probes' CA and credential. On a timeout, those keep their old values.
+    async fn read_root_facts(&mut self) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
         let Some(read) = self.file_reader.run_with_timeout(wait, SampleFileReader::read).await else {
@@ -607,7 +605,6 @@ impl K3sObserver {
             return RootFacts { files, ..RootFacts::default() };
         };
 
-        *details = read.details;
         self.identity = read.identity;
         self.unreadable_sources = read.unreadable;
         read.root
@@ -625,14 +622,12 @@ impl SampleFileReader {
     /// Reads the collector's report or, without a valid one, what this process can read itself.
     fn read(&mut self) -> DiskFacts {
         let report = self.collector.as_ref().map(|file| (file, file.believed(clock::now())));
-        let mut details = self.collector.as_ref().and_then(|file| file.read_details(clock::now())).unwrap_or_default();
-        if let Some(fingerprint) = &mut details.fingerprint {
-            fingerprint.host.network = HostNetwork::read();
-        }
-
         let (root, unreadable) = match report {
-            Some((_, Ok(root))) => {
-                let unreadable = unreadable_for_collector(&root, &details);
+            Some((_, Ok(mut root))) => {
+                if let Some(fingerprint) = &mut root.details.fingerprint {
+                    fingerprint.host.network = HostNetwork::read();
+                }
+                let unreadable = unreadable_for_collector(&root);
                 (root, unreadable)
             }
             Some((file, Err(error))) => {
@@ -649,12 +644,13 @@ impl SampleFileReader {
             }
             None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
         };
-        DiskFacts { root, details, identity: self.identity_loader.refresh(), unreadable }
+        DiskFacts { root, identity: self.identity_loader.refresh(), unreadable }
     }
 }
 
 /// The sources that the collector could not read, each with its error.
-fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<FactSource, String> {
+fn unreadable_for_collector(root: &RootFacts) -> BTreeMap<FactSource, String> {
+    let details = &root.details;
     // The collector adds the journal's error last.
     let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
     // Every read of the files that finishes gives a fingerprint.

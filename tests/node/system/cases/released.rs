@@ -264,7 +264,7 @@ fn endings_probes_and_pages_of_the_previous_release_are_known(stage: &'static St
 
     // Without a record, the agent would save the first healthy run at once.
     node.await_state("k3s", "healthy");
-    let today = || json(&node, "/run/zeta-bft/lookout/k3s.json.details")["details"]["fingerprint"].clone();
+    let today = || json(&node, "/run/zeta-bft/lookout/k3s.json")["details"]["fingerprint"].clone();
     node.await_until("the collector publishes k3s's fingerprint", || today().is_object());
     let today = today();
     for part in ["binary", "files", "key"] {

@@ -1,4 +1,4 @@
-//! Collects the facts for the collector's `.details` file, such as k3s's configuration, its error lines and the state
+//! Collects the details of the collector's report, such as k3s's configuration, its error lines and the state
 //! of containerd.
 
 use super::certificates::NotBeforeWatch;
@@ -221,7 +221,7 @@ fn host_uptime() -> Duration {
     clock::now().saturating_since(Timestamp::ZERO)
 }
 
-/// Collects the facts for one k3s subject's `.details` file.
+/// Collects the details of one k3s subject's report.
 pub(super) struct DetailsWatch {
     root: PathBuf,
     unit: String,

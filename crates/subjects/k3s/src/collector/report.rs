@@ -36,7 +36,9 @@ const VERSION: u32 = 1;
 /// Maximum age of the collector's report: four of its sampling intervals.
 pub const FRESH: Duration = Duration::from_secs(20);
 /// Maximum size of a report, in bytes.
-const MAX_REPORT_BYTES: u64 = 256 * 1024;
+const MAX_REPORT_BYTES: u64 = 512 * 1024;
+/// Maximum size of a report's file facts, and of its details. The rest is far smaller than what they leave.
+const MAX_PART_BYTES: usize = 250 * 1024;
 const STATUS_HINT: &str = "see `systemctl status zeta-bft-lookout`";
 
 /// An invocation of the k3s unit, as systemd records it in `/run/systemd/units`.
@@ -62,6 +64,7 @@ pub struct RootFacts {
     pub run: Option<SeenRun>,
     /// Whether systemd's journal could be read.
     pub journal: bool,
+    pub details: RootDetails,
 }
 
 /// The file in which k3s keeps the password that it joined the cluster with.
@@ -69,11 +72,10 @@ pub(crate) const NODE_PASSWORD: &str = "/etc/rancher/node/password";
 /// k3s creates this file in its data directory when the server is removed from etcd.
 pub(crate) const TOMBSTONE: &str = "server/db/etcd/tombstone";
 
-/// The facts in the collector's `.details` file. Unknown fields are ignored, so that an older agent can read a newer
-/// collector's file.
+/// What the collector finds in k3s's configuration and log, and in the state of the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct RootDetails {
+pub struct RootDetails {
     /// The invocation id of the k3s that wrote `log`, in hexadecimal.
     pub(crate) run: Option<String>,
     pub(crate) log: RunLog,
@@ -158,7 +160,6 @@ fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), ReportRejection
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct PublishedReport {
     version: u32,
     subject: String,
@@ -170,6 +171,9 @@ struct PublishedReport {
     journal: bool,
     files: FileFacts,
     fatal: Option<Fatal>,
+    /// The [`RootDetails`]. They are converted separately, so that a flaw in them does not hide why k3s exited.
+    #[serde(default)]
+    details: serde_json::Value,
 }
 
 impl Dated for PublishedReport {
@@ -199,6 +203,7 @@ pub fn publish(
         journal: facts.journal,
         files: facts.files.clone(),
         fatal: facts.fatal.clone(),
+        details: details_json(&facts.details)?,
     };
 
     let files = &mut published.files;
@@ -206,50 +211,26 @@ pub fn publish(
     let not_utf8 = files.empty_files.extract_if(.., |path| path.to_str().is_none());
     files.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
 
-    let size = serde_json::to_vec(&published)?.len();
-    if size as u64 > MAX_REPORT_BYTES {
-        let why = format!("the file report is too large: {size} bytes, limit {MAX_REPORT_BYTES}");
+    let size = serde_json::to_vec(files)?.len();
+    if size > MAX_PART_BYTES {
+        let why = format!("the file report is too large: {size} bytes, limit {MAX_PART_BYTES}");
         published.files = FileFacts::unavailable(why);
     }
     report_file(path).with_extra_readers(readers.to_vec()).write(&published)
 }
 
+/// The JSON form of `details`. If they have none, or it is too large, it only says so.
+fn details_json(details: &RootDetails) -> serde_json::Result<serde_json::Value> {
+    let why = match serde_json::to_vec(details) {
+        Ok(bytes) if bytes.len() <= MAX_PART_BYTES => return serde_json::to_value(details),
+        Ok(bytes) => format!("they are too large: {} bytes, limit {MAX_PART_BYTES}", bytes.len()),
+        Err(error) => error.to_string(),
+    };
+    serde_json::to_value(RootDetails { unseen: vec![format!("the collector's details: {why}")], ..RootDetails::default() })
+}
+
 fn report_file(path: &Path) -> PolledFile<PublishedReport> {
     PolledFile::new(path, MAX_REPORT_BYTES)
-}
-
-/// The content of the `.details` file beside the report. It is a separate file because older agents, which may run with
-/// a newer collector, reject unknown fields in the report itself.
-#[derive(Serialize, Deserialize)]
-struct PublishedDetails {
-    /// When the details were collected, in nanoseconds of `CLOCK_BOOTTIME`.
-    taken_at: u64,
-    details: RootDetails,
-}
-
-impl Dated for PublishedDetails {
-    const MAX_AGE: Duration = FRESH;
-
-    fn date(&self) -> Timestamp {
-        Timestamp::from_nanos(self.taken_at)
-    }
-}
-
-fn details_file(report_path: &Path) -> PolledFile<PublishedDetails> {
-    PolledFile::new(report_path.with_added_extension("details"), MAX_REPORT_BYTES)
-}
-
-/// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
-/// the report.
-pub(crate) fn publish_details(
-    path: &Path,
-    readers: &[u32],
-    taken_at: Timestamp,
-    details: RootDetails,
-) -> io::Result<()> {
-    details_file(path)
-        .with_extra_readers(readers.to_vec())
-        .write(&PublishedDetails { taken_at: taken_at.as_nanos(), details })
 }
 
 /// Reads the collector's report for one subject.
@@ -301,15 +282,8 @@ impl CollectedFile {
             return Err(ReportRejection::Malformed(format!("the fatal line has {length} bytes, limit {FATAL_MAX}")));
         }
 
-        Ok(RootFacts { files: published.files, fatal: published.fatal, run: published.run, journal: published.journal })
-    }
-
-    /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user
-    /// other than root.
-    pub(crate) fn read_details(&self, now: Timestamp) -> Option<RootDetails> {
-        let published = details_file(&self.path).owned_by(self.owner).read().ok()?;
-        check_age(&published, now).ok()?;
-        Some(published.details)
+        let PublishedReport { files, fatal, run, journal, details, .. } = published;
+        Ok(RootFacts { files, fatal, run, journal, details: serde_json::from_value(details).unwrap_or_default() })
     }
 
     /// Says why the report was rejected, after the report's path.

@@ -35,6 +35,7 @@ fn facts() -> RootFacts {
         fatal: Some(Fatal { line: "panic: no".into(), run }),
         run: Some(SeenRun { invocation: run, goes_on: true }),
         journal: true,
+        details: RootDetails { has_tombstone: true, ..RootDetails::default() },
     }
 }
 
@@ -143,7 +144,7 @@ fn a_truncated_or_oversized_report_is_rejected() {
     let file = fs::File::create(fixture.path()).unwrap();
     file.set_len(1 << 40).unwrap();
     assert!(matches!(fixture.believed(), Err(ReportRejection::File(PolledFileError::TooLarge))));
-    fixture.unseen(&fixture.lookout(), fixture.at, "larger than 262144 bytes");
+    fixture.unseen(&fixture.lookout(), fixture.at, "larger than 524288 bytes");
 }
 
 #[test]
@@ -169,7 +170,6 @@ fn a_report_for_another_subject_or_with_invalid_fields_is_rejected() {
     assert!(matches!(fixture.believed(), Err(ReportRejection::OtherSubject(other)) if other == "otto"));
     for change in [
         |text: &mut serde_json::Value| text["version"] = 2.into(),
-        |text: &mut serde_json::Value| text["more"] = 1.into(),
         |text: &mut serde_json::Value| text["run"]["invocation"] = "../x".into(),
         |text: &mut serde_json::Value| text["fatal"]["run"] = "77".into(),
         |text: &mut serde_json::Value| text["fatal"]["line"] = "x".repeat(FATAL_MAX + 1).into(),
@@ -197,6 +197,26 @@ fn the_collectors_report_says_when_it_omits_non_utf_8_or_oversized_file_lists() 
     fixture.tell(clock::boot_id().unwrap(), &many);
     let read = fixture.believed().unwrap();
     assert!(read.files.empty_files.is_empty() && read.files.unseen[0].contains("too large"), "{:?}", read.files.unseen);
+    assert_eq!(read.fatal, facts().fatal);
+}
+
+#[test]
+fn details_that_are_missing_flawed_or_too_large_do_not_hide_why_k3s_exited() {
+    let without_details = RootFacts { details: RootDetails::default(), ..facts() };
+    for change in [
+        |text: &mut serde_json::Value| drop(text.as_object_mut().unwrap().remove("details")),
+        |text: &mut serde_json::Value| text["details"]["servers"] = 1.into(),
+    ] {
+        let fixture = Fixture::new();
+        fixture.edit(change);
+        assert_eq!(fixture.believed().unwrap(), without_details);
+    }
+
+    let fixture = Fixture::new();
+    let details = RootDetails { log_error: Some("x".repeat(600_000)), ..RootDetails::default() };
+    fixture.tell(clock::boot_id().unwrap(), &RootFacts { details, ..facts() });
+    let read = fixture.believed().unwrap();
+    assert!(read.details.unseen[0].contains("too large"), "{:?}", read.details.unseen);
     assert_eq!(read.fatal, facts().fatal);
 }
 

@@ -4,7 +4,7 @@ use super::server::{Reply, Server, answer};
 use super::*;
 use crate::collector::files::FileFacts;
 use crate::collector::report::{
-    CollectedFile, RootDetails, RootFacts, SeenRun, publish, publish_details, with_owner_for_tests,
+    CollectedFile, RootDetails, RootFacts, SeenRun, publish, with_owner_for_tests,
 };
 use crate::log::fatal::Fatal;
 use crate::probes::UnitRun;
@@ -157,7 +157,7 @@ async fn a_valid_collector_report_replaces_the_agents_own_file_checks() {
     let tell = |invocation, goes_on| {
         let files = FileFacts { empty_files: vec![empty.clone()], ..FileFacts::default() };
         let run = Some(SeenRun { invocation, goes_on });
-        let facts = RootFacts { files, fatal: Some(fatal.clone()), run, journal: true };
+        let facts = RootFacts { files, fatal: Some(fatal.clone()), run, journal: true, ..RootFacts::default() };
         root.tells(&facts);
     };
     tell(run(1).run.invocation, true);
@@ -425,7 +425,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
         };
         let run = Some(InvocationId([number; 16]).to_string());
         let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };
-        publish_details(&root.published, &[], clock::now(), details).unwrap();
+        root.tells(&RootFacts { details, ..RootFacts::default() });
 
         let mismatches = observer.take_sample(|| None).await.mismatches;
         assert_eq!(!mismatches.is_empty(), differs, "run {number}: {mismatches:?}");
