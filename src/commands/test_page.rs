@@ -1,5 +1,6 @@
 //! `zeta-bft test-page`
 
+use zeta_bft_core::protocol::types::{DAY, millis};
 use super::ask::{PATIENCE, Silence, block_on, json_line, print, replace_controls, response_body, with_timeout};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,7 +11,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_with_keep_alive;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
-use zeta_bft_paging::digest::DAY_MS;
 use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::current_platform;
@@ -104,7 +104,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 }
 
 fn digest_text(settings: &Settings) -> Result<String, Failure> {
-    let from_ms = clock::unix_ms().saturating_sub(DAY_MS);
+    let from_ms = clock::unix_ms().saturating_sub(millis(DAY));
     block_on(async { Ok(DailyDigest::collect(settings, from_ms, PATIENCE).await.render(|_| true)) })
 }
 

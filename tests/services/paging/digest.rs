@@ -1,5 +1,6 @@
 //! Tests the daily digest, with mocks of the services and a constructed CLI.
 
+use zeta_bft_core::protocol::types::{DAY, millis};
 use crate::write;
 use serde_json::{Value, json};
 use std::fs;
@@ -8,7 +9,6 @@ use testkit::local::{Node, stays_true, wait_until};
 use testkit::webhook::Webhook;
 use zeta_bft_host::clock;
 
-const DAY_MS: u64 = 24 * 3_600_000;
 /// It makes `up` look at the schedule every few seconds.
 const FAST: &str = "[policy]\npage_interval = '10s'\n";
 const CLI: &str = r#"#!/bin/sh
@@ -126,7 +126,7 @@ fn a_digest_that_was_missed_is_sent_once_and_a_hanging_one_delays_no_page() {
     );
     let config = node.read("etc/node.toml").replace("echo \"$ZETA_BFT_PAGE_TEXT\"", &hangs);
     write(&node, "etc/node.toml", &format!("page_digest = '{time}'\n{config}"));
-    let last_ms = clock::unix_ms() - 3 * DAY_MS;
+    let last_ms = clock::unix_ms() - millis(3 * DAY);
     write(&node, "digest.json", &json!({ "last_ms": last_ms }).to_string());
 
     let node = node.started();

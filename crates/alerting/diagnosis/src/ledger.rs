@@ -9,6 +9,7 @@
 #[cfg(test)]
 mod tests;
 
+use zeta_bft_core::protocol::types::{DAY, utc_day, time_between};
 use crate::fingerprint;
 use crate::inquiry::{Inquiry, InquiryProgress, InquiryStage, InquiryTarget, has_responded};
 use crate::request::DiagnosisRequest;
@@ -21,8 +22,6 @@ use zeta_bft_paging::notice::Topic;
 use zeta_bft_published::opinion::ModelReply;
 use zeta_bft_status::overview::NodeOverview;
 
-const HOUR_MS: u64 = 3600 * 1000;
-pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// How long an inquiry waits for personas whose health is not known yet.
 const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 const COLLECT_LIMIT: Duration = Duration::from_secs(90);
@@ -65,7 +64,7 @@ impl DailyQuestionCounts {
     /// Counts a question if the day's limits allow it. Returns the inquiry's next stage: `Asking`, or the limit that is
     /// reached.
     fn admit(&mut self, inquiry: &Inquiry, LedgerContext { settings, now_ms, .. }: LedgerContext<'_>) -> InquiryStage {
-        let day = now_ms / DAY_MS;
+        let day = utc_day(now_ms);
         if day != self.day {
             *self = Self { day, ..Self::default() };
         }
@@ -305,8 +304,8 @@ impl InquiryLedger {
     fn forget_old_inquiries(&mut self, now_ms: u64) {
         self.inquiries.retain(|inquiry| {
             let has_answer = inquiry.opinions.iter().any(|opinion| opinion.reply.is_valid());
-            let keep_for_ms = if has_answer { DAY_MS } else { HOUR_MS };
-            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < keep_for_ms;
+            let keep_for = if has_answer { DAY } else { Duration::from_hours(1) };
+            let is_recent = time_between(now_ms, inquiry.seen_ms) < keep_for;
             let is_question = inquiry.by_operator || inquiry.asked_ms.is_some();
             !inquiry.pages.is_empty() || (is_recent && is_question)
         });

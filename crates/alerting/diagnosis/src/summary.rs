@@ -1,7 +1,8 @@
 //! An inquiry as the operator sees it: in `explain` and in a page. Others see only who has answered.
 
+use zeta_bft_core::protocol::types::{DAY, time_between};
 use crate::inquiry::{Inquiry, InquiryStage};
-use crate::ledger::{DAY_MS, InquiryLedger, InquiryRefusal};
+use crate::ledger::{InquiryLedger, InquiryRefusal};
 use crate::selection::VENDORS_TO_ASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -121,7 +122,7 @@ impl DiagnosisSummary {
     }
 
     pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
-        !self.page_open && now_ms.abs_diff(self.seen_ms) >= DAY_MS
+        !self.page_open && time_between(now_ms, self.seen_ms) >= DAY
     }
 
     pub fn title(&self) -> String {

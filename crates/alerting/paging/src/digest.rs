@@ -16,12 +16,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use zeta_bft_core::protocol::types::Timestamp as BootTime;
+use zeta_bft_core::protocol::types::{DAY, Timestamp as BootTime, millis};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 
 const MINUTE_MS: u64 = 60_000;
-pub const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// In minutes.
 const RETRY_WAITS: [u64; 4] = [1, 10, 60, 240];
 /// The time for one attempt.
@@ -62,10 +61,10 @@ impl ScheduleState {
         let scheduled_ms = last_occurrence(time, now);
         // If the clock was once far ahead, `last_ms` is in the future, and must not stop the digests. They resume only
         // just after the scheduled time, so that a clock that is not set yet does not cause a digest.
-        let is_after_reset = last_ms > now_ms + DAY_MS && now_ms - scheduled_ms < 10 * MINUTE_MS;
+        let is_after_reset = last_ms > now_ms + millis(DAY) && now_ms - scheduled_ms < 10 * MINUTE_MS;
         if scheduled_ms > last_ms || is_after_reset {
             let undelivered = destinations.iter().map(|to| (*to, DigestAttempts::default())).collect();
-            *self = Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(DAY_MS)), undelivered };
+            *self = Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(millis(DAY))), undelivered };
         }
 
         let mut notices = Vec::new();

@@ -6,14 +6,13 @@ use crate::tick_log::{LoggedTick, TickResult};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{DAY, PersonaId, time_between};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_untrusted as untrusted;
 
 pub const RECENT_TICKS: usize = 10;
 pub const MAX_BYTES: u64 = 256 * 1024;
-const DAY_MS: u64 = 24 * 3_600_000;
 const REQUESTS_PER_DAY: usize = 3;
 /// Rejected pushes are routine, so only this many ticks that end with one, over [`MIN_PUSH_TROUBLE_MS`], are reported.
 const MIN_FAILED_PUSHES: u32 = 3;
@@ -64,7 +63,7 @@ impl PersonaActivity {
 
     /// Records whether the answer of a good tick asks for a person.
     pub fn set_request(&mut self, at_ms: u64, text: Option<String>) {
-        self.paged_requests_ms.retain(|asked_ms| asked_ms.abs_diff(at_ms) < DAY_MS);
+        self.paged_requests_ms.retain(|asked_ms| time_between(*asked_ms, at_ms) < DAY);
         let earlier = self.request.take();
         let Some(text) = text else { return };
 
@@ -79,7 +78,7 @@ impl PersonaActivity {
 
     /// Records the result of a tick's last `git push`.
     pub fn add_push(&mut self, at_ms: u64, result: Result<(), String>) {
-        let earlier = self.failed_pushes.take().filter(|_| at_ms.abs_diff(self.last_push_ms) < DAY_MS);
+        let earlier = self.failed_pushes.take().filter(|_| time_between(at_ms, self.last_push_ms) < DAY);
         let (since_ms, ticks) = earlier.map_or((at_ms, 0), |earlier| (earlier.since_ms, earlier.ticks));
 
         self.last_push_ms = at_ms;
@@ -90,7 +89,7 @@ impl PersonaActivity {
     pub fn lasting_push_failure(&self, now_ms: u64) -> Option<&FailedPushes> {
         let failed = self.failed_pushes.as_ref()?;
         let has_lasted = self.last_push_ms.saturating_sub(failed.since_ms) >= MIN_PUSH_TROUBLE_MS;
-        let is_recent = now_ms.abs_diff(self.last_push_ms) < DAY_MS;
+        let is_recent = time_between(now_ms, self.last_push_ms) < DAY;
         (failed.ticks >= MIN_FAILED_PUSHES && has_lasted && is_recent).then_some(failed)
     }
 

@@ -3,6 +3,7 @@
 //! It is a directory of *segments*, each named after the Unix millisecond at which it was begun. Nothing is synced. Each
 //! record begins with a line break, so one that was cut short spoils no other.
 
+use zeta_bft_core::protocol::types::{DAY};
 use serde::Serialize;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,7 +14,6 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::{clock, files};
 
 pub const RETENTION: Duration = Duration::from_hours(7 * 24);
-const DAY_MS: u64 = 24 * 3_600_000;
 /// A segment of this size gets no further record.
 const FULL_BYTES: u64 = 256 * 1024;
 const MAX_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
@@ -52,7 +52,7 @@ impl SegmentLog {
         let has_room = |begun_ms| fs::metadata(self.segment_path(begun_ms)).is_ok_and(|file| file.len() < FULL_BYTES);
 
         let begun_ms = match self.list_segments()?.first() {
-            Some(&newest) if has_room(newest) && now_ms.saturating_sub(newest) < DAY_MS => newest,
+            Some(&newest) if has_room(newest) && Duration::from_millis(now_ms.saturating_sub(newest)) < DAY => newest,
             // The order of the names must hold even if the clock was set back.
             Some(&newest) => now_ms.max(newest.saturating_add(1)),
             None => now_ms,
@@ -105,6 +105,7 @@ pub(crate) fn is_expired(file: &fs::Metadata) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use zeta_bft_core::protocol::types::millis;
 
     fn numbers(log: &SegmentLog) -> Vec<usize> {
         let parse = |line: String| serde_json::from_str::<(usize, String)>(&line).ok();
@@ -127,7 +128,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = SegmentLog { dir: dir.path().into(), max_bytes: 4 * FULL_BYTES, owner: None };
         for days in [8, 6] {
-            let written_ms = clock::unix_ms() - days * DAY_MS;
+            let written_ms = clock::unix_ms() - millis(days * DAY);
             fs::write(log.segment_path(written_ms), format!("[{days},\"\"]")).unwrap();
             let file = fs::File::open(log.segment_path(written_ms)).unwrap();
             file.set_modified(UNIX_EPOCH + Duration::from_millis(written_ms)).unwrap();

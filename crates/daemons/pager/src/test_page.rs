@@ -1,5 +1,6 @@
 //! The pager's part of `zeta-bft test-page`.
 
+use zeta_bft_core::protocol::types::{DAY, millis};
 use crate::delivery::Courier;
 use crate::event::Event;
 use tokio::sync::mpsc;
@@ -7,7 +8,6 @@ use zeta_bft_causes::Cause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageResult;
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::digest::DAY_MS;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_paging::pager::heartbeat::HeartbeatOutcome;
 use zeta_bft_paging::settings::PageSettings;
@@ -26,7 +26,7 @@ pub(crate) fn test_pages(settings: &PageSettings) -> Vec<Notice> {
 
 pub(crate) fn test_digests(settings: &PageSettings) -> Vec<Notice> {
     let now_ms = clock::unix_ms();
-    let digest = |to| Notice::for_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
+    let digest = |to| Notice::for_digest(to, now_ms.saturating_sub(millis(DAY)), now_ms);
     settings.digest_destinations().into_iter().map(digest).collect()
 }
 

@@ -6,9 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use zeta_bft_causes::Cause;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{DAY, PersonaId, millis};
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::daily::DAY_MS;
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
@@ -63,7 +62,7 @@ pub fn expiring_login_problems(node: &SurveyedNode) -> Vec<Problem> {
 /// login by hours, but a persona that still works a day later has another credential.
 fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Problem> {
     let ends_ms = WrapperNotes::read(&node.paths, persona)?.login_ends_ms?;
-    let warning_period = ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS);
+    let warning_period = ends_ms.saturating_sub(millis(3 * DAY))..ends_ms.saturating_add(millis(DAY));
     if !warning_period.contains(&clock::unix_ms()) {
         return None;
     }

@@ -64,6 +64,18 @@ pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+pub const DAY: Duration = Duration::from_hours(24);
+
+/// The number of the UTC day that has this Unix time, counted from 1970.
+pub const fn utc_day(unix_ms: u64) -> u64 {
+    unix_ms / 1000 / DAY.as_secs()
+}
+
+/// The time between two Unix times in milliseconds, in either order, because the clock may have been set back.
+pub const fn time_between(one_ms: u64, other_ms: u64) -> Duration {
+    Duration::from_millis(one_ms.abs_diff(other_ms))
+}
+
 /// A name with invalid syntax.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} `{name}`: {rule}")]

@@ -1,16 +1,15 @@
 //! Counts ticks, their tokens and their cost per UTC day, for the daily [`DailyLimits`].
 
+use zeta_bft_core::protocol::types::{utc_day};
 use crate::TokenUsage;
 use crate::settings::DailyLimits;
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::clock;
 use zeta_bft_published::wrapper_notes::SpentLimit;
 
-pub const DAY_MS: u64 = 24 * 3600 * 1000;
-
 /// Days since 1970, in UTC.
 pub fn today_utc() -> u64 {
-    clock::unix_ms() / DAY_MS
+    utc_day(clock::unix_ms())
 }
 
 /// Converts US dollars to millionths of one.

@@ -1,7 +1,7 @@
 use super::*;
 use crate::summary::{self, DiagnosisSummary};
 use zeta_bft_causes::Cause;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, millis};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
 use zeta_bft_published::opinion::Diagnosis;
 use zeta_bft_published::own_text::TextReader;
@@ -27,7 +27,7 @@ impl World {
             time_limit: Duration::from_mins(2),
         };
         let mut world =
-            Self { ledger: InquiryLedger::default(), settings, node: NodeOverview::default(), now_ms: 100 * DAY_MS };
+            Self { ledger: InquiryLedger::default(), settings, node: NodeOverview::default(), now_ms: 100 * millis(DAY) };
         world.node.view.threshold = 2;
         world.node.view.subjects.push(SubjectView { name: "k3s".into(), ..SubjectView::default() });
 
@@ -223,7 +223,7 @@ fn a_fault_is_asked_about_once_however_it_pages() {
     assert!(world.shown().page_text().unwrap().contains("about an earlier fault"));
 
     world.resolve();
-    world.now_ms += DAY_MS;
+    world.now_ms += millis(DAY);
     assert!(world.asks_about("k3s", 1));
 }
 
@@ -252,7 +252,7 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
     assert!(world.serve(1, &ModelReply::Unknown));
     assert_eq!(world.ledger.usage.total, 4);
 
-    world.now_ms += DAY_MS;
+    world.now_ms += millis(DAY);
     assert!(world.asks_about("k3s", 2));
 }
 

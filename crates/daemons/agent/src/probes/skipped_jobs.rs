@@ -4,13 +4,13 @@
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::UnitContext;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::types::{DAY, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::warnings::Warning;
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
 const MIN_TURNS: u32 = 3;
 
 /// What is stored about a job, once it has succeeded.
@@ -71,7 +71,7 @@ impl SkipWatch {
     pub(super) fn warning(&self, now_ms: u64) -> Option<Warning> {
         let Self { subject, unit, .. } = self;
         let record = self.record.filter(|record| record.turns >= MIN_TURNS)?;
-        record.since_ms.filter(|since_ms| now_ms.saturating_sub(*since_ms) >= DAY_MS)?;
+        record.since_ms.filter(|since_ms| Duration::from_millis(now_ms.saturating_sub(*since_ms)) >= DAY)?;
 
         Some(Warning {
             key: subject.to_string(),

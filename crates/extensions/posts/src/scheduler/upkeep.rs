@@ -6,8 +6,7 @@ use crate::facts::{PauseReason, SchedulerFacts, WardenHealthReport};
 use crate::plan::RotationDimension;
 use crate::state::{DailyUsage, FailoverCause, Incident, PostsState};
 use std::collections::BTreeMap;
-use zeta_bft_core::protocol::types::millis;
-use zeta_bft_harness::daily::DAY_MS;
+use zeta_bft_core::protocol::types::{millis, utc_day};
 
 /// How long the warden may still report a wrapper as broken after that wrapper's tick has succeeded.
 const VERDICT_LAG_MS: u64 = 5000;
@@ -65,9 +64,9 @@ impl Scheduler<'_> {
         };
 
         let is_other_day =
-            state.usage.day < now / DAY_MS || state.usage.day > now.saturating_add(CLOCK_SLACK_MS) / DAY_MS;
+            state.usage.day < utc_day(now) || state.usage.day > utc_day(now.saturating_add(CLOCK_SLACK_MS));
         if is_other_day {
-            state.usage = DailyUsage { day: now / DAY_MS, ..DailyUsage::default() };
+            state.usage = DailyUsage { day: utc_day(now), ..DailyUsage::default() };
         }
         clamp(&mut state.rotated_at, 0);
         clamp(&mut state.orders.seen_at, 0);
