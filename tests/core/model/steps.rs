@@ -169,7 +169,7 @@ impl Node {
                 self.history.accused(scope, &persona);
             }
             WardenEvent::VoteCounted { kind, .. } => self.fact(kind),
-            WardenEvent::SessionOpened { .. } => {}
+            WardenEvent::SessionOpened { .. } | WardenEvent::ProbationEnded { .. } => {}
         }
     }
 

@@ -498,6 +498,7 @@ impl<B: Backend> Engine<B> {
                 let detection_ms = detection.as_millis();
                 info!(%subject, %action, %outcome, took_ms, detection_ms, "repair finished");
             }
+            WardenEvent::ProbationEnded { subject, has_helped } => info!(%subject, has_helped, "step judged"),
             WardenEvent::Equivocated { persona } => {
                 error!(%persona, "agent signed two conflicting statements and is quarantined")
             }

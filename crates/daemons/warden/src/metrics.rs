@@ -164,7 +164,7 @@ impl WardenMetrics {
             }
             WardenEvent::Rejected { reason, .. } => self.committee.count_rejection(*reason),
             WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.increment([subject.as_str(), kind]),
-            WardenEvent::SessionOpened { .. } => {}
+            WardenEvent::SessionOpened { .. } | WardenEvent::ProbationEnded { .. } => {}
             WardenEvent::Refused { reason, .. } => {
                 self.refused.increment([Refusal::from_word(reason).unwrap_or(Refusal::Other).as_str()]);
             }

@@ -118,7 +118,7 @@ impl Timelines {
             WardenEvent::Equivocated { persona } => {
                 self.add_for_persona(persona, wall_ms, &format!("{persona} signed two conflicting statements"));
             }
-            WardenEvent::Rejected { .. } => {}
+            WardenEvent::Rejected { .. } | WardenEvent::ProbationEnded { .. } => {}
         }
     }
 
@@ -243,6 +243,7 @@ fn reason_text(label: &str) -> String {
         Some(StateReason::FleetSlot) => "waits for a slot in the fleet",
         Some(StateReason::Restrained) => "the repair would do harm",
         Some(StateReason::RecoveredLater) => "recovered, but not through the step",
+        Some(StateReason::Probation) => "runs again; the step has helped if that lasts",
         Some(StateReason::CrashedWhileSettling) => "crashed again after the step",
         Some(StateReason::SilentWhileSettling) => "hung after the step",
         Some(StateReason::NoQuorumOfVerdicts) => "too few agents can tell whether the step helped",

@@ -115,7 +115,9 @@ fn a_warden_restarted_alone_with_a_changed_configuration_still_repairs(
 }
 
 fn an_agent_killed_in_any_phase_stops_no_repair(stage: &'static Stage) -> Result<(), Unavailable> {
-    let node = Node::healthy_with(stage, &Config::acting().service("worker", SLOW, ""))?;
+    // Each kill comes so soon that it takes the next step.
+    let ladder = "ladder = [{ action = 'restart' }, { action = 'restart' }, { action = 'restart' }]";
+    let node = Node::healthy_with(stage, &Config::acting().service("worker", SLOW, ladder))?;
     for phase in ["suspect", "acting", "settling"] {
         let old = node.unit("worker.service");
         let agents = ["otto", "vera"].map(|persona| format!("zeta-bft-agent@{persona}.service"));

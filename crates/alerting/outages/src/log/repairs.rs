@@ -3,6 +3,7 @@
 //! * The core's judgement at the end of a step's recovery time decides.
 //! * If a service has not passed its probe by then, its first pass means that the step helped. A crash or a confirmed
 //!   fault before that means that it did not. After anything else the result stays unknown.
+//! * A service without a probe is judged at the end of its probation.
 //! * A step that is followed by another repair in its episode did not help.
 
 use super::super::record::{RecordedRepair, RepairResult, StepId, SubjectHistory};
@@ -51,15 +52,25 @@ impl OutageLog {
         subject.repairs.push(RecordedRepair { at_ms, action: action.to_owned(), result, step, is_pending });
     }
 
-    /// Takes the result of a subject's last step from a change of its state.
+    /// Takes the result of a subject's last step from a change of its state, or from the end of its probation.
     pub fn on_event(&mut self, now: Timestamp, event: &WardenEvent) {
         use StateName::{Certified, Settling, Unconfirmed};
-        use StateReason::{CrashedWhileSettling, NotActive, NotHelped, ProbeNotPassed, Recovered};
+        use StateReason::{CrashedWhileSettling, NotActive, NotHelped, Probation, ProbeNotPassed, Recovered};
+
+        if let WardenEvent::ProbationEnded { subject, has_helped } = event {
+            let result = match has_helped {
+                Some(true) => RepairResult::Helped,
+                Some(false) => RepairResult::DidNotHelp,
+                None => RepairResult::Unknown,
+            };
+            let (subject, watch) = self.change_subject(subject.as_str());
+            return judge_last_step(subject, watch, result);
+        }
         let WardenEvent::StateChanged { subject, from, to, reason, .. } = event else { return };
 
         let awaits_probe = self.watches.get(subject.as_str()).is_some_and(|watch| watch.awaits_probe_since.is_some());
         let result = match (*from, *to, *reason) {
-            (Settling, Unconfirmed, _) => return,
+            (Settling, Unconfirmed, _) | (_, _, Probation) => return,
             (Settling | Unconfirmed, _, Recovered) => RepairResult::Helped,
             (Settling | Unconfirmed, _, NotHelped | CrashedWhileSettling | NotActive) => RepairResult::DidNotHelp,
             (Settling | Unconfirmed, ..) => RepairResult::Unknown,

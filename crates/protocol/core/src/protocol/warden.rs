@@ -10,7 +10,8 @@
 //! 1. [`moves`] advances each subject's episode from the time, the unit's state and the agents' verdicts.
 //! 2. [`challenge`] re-checks a HANG with the accused process, and a BROKEN fault with the voters.
 //! 3. [`schedule`] and [`gate`] say whose turn it is, and [`restraints`] holds back repairs that would do harm.
-//! 4. [`action`] proposes the step, and [`ladder`] picks the next one if it did not help.
+//! 4. [`action`] proposes the step, and [`ladder`] picks the next one if it did not help. [`probation`] judges that
+//!    for a service without a probe.
 //! 5. [`runbooks`] and [`retries`] handle the faults that no ladder step fixes.
 //!
 //! [`downtime`] tracks each fault until the subject recovers, and [`incidents`] distinguishes it from the next fault.
@@ -33,6 +34,7 @@ mod ladder;
 mod moves;
 mod orders;
 mod plan;
+mod probation;
 mod reports;
 mod restraints;
 mod retries;
@@ -90,6 +92,7 @@ impl<C: StatementCodec> Warden<C> {
         self.judge_deferred_steps();
         self.kernel.refill_budgets(Subject::is_retrying);
         self.reset_ladders_after_good_ticks();
+        self.track_probations();
         self.track_downtimes();
         self.track_incidents();
         self.track_stopped_and_proven_runs();

@@ -70,6 +70,8 @@ closed_set!(
         RecoveredLater = "recovered_later",
         /// The service runs after its repair, but has not passed its probe yet.
         ProbeNotPassed = "probe_not_passed",
+        /// The service runs after its repair, but has no probe, and must keep running to show that the step helped.
+        Probation = "probation",
         NotHelped = "not_helped",
         CrashedWhileSettling = "crashed_while_settling",
         SilentWhileSettling = "silent_while_settling",

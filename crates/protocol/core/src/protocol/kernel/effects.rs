@@ -140,6 +140,12 @@ pub enum WardenEvent {
         /// Time from the oldest observation in the quorum's votes until the quorum was reached.
         detection: Duration,
     },
+    /// The last step of a service without a probe was judged.
+    ProbationEnded {
+        subject: SubjectName,
+        /// `None` if that stays unknown.
+        has_helped: Option<bool>,
+    },
     /// A persona was proven to equivocate.
     Equivocated { persona: PersonaId },
 }

@@ -60,6 +60,7 @@ impl Subject {
             || self.needs_new_ladder()
             || self.proposer.retries.is_some()
             || self.proposer.incidents.awaits_recovery()
+            || self.proposer.probation.is_open()
     }
 }
 
@@ -182,6 +183,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         self.proposer_state_mut(name).downtime.predates_warden = false;
+        self.end_probation_after_recovery(name);
         self.renew_ladder_after_recovery(name);
         // A persona that runs again may still be blocked, say by its quota.
         if !is_down {
@@ -200,7 +202,8 @@ impl<C: StatementCodec> Warden<C> {
     fn renew_ladder_after_recovery(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let is_idle = matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_));
-        if !is_idle || subject.is_retrying() || self.kernel.runbooks().blocks_ladder(name) {
+        let is_being_judged = !is_idle || subject.proposer.probation.is_open();
+        if is_being_judged || subject.is_retrying() || self.kernel.runbooks().blocks_ladder(name) {
             return;
         }
 

@@ -57,6 +57,7 @@ fn hash_proposer_state(proposer: &ProposerState, into: &mut impl Hasher) {
     let ProposerState {
         downtime,
         incidents,
+        probation,
         circumstances,
         tracked: _,
         retries,
@@ -75,7 +76,7 @@ fn hash_proposer_state(proposer: &ProposerState, into: &mut impl Hasher) {
         recorded_faults,
     } = proposer;
 
-    (downtime, &incidents.repairs, circumstances, retries, retry_interval).hash(into);
+    (downtime, &incidents.repairs, probation, circumstances, retries, retry_interval).hash(into);
     (has_acted, unjudged, needs_good_tick, was_rolled_back, queue_place, approval_request).hash(into);
     (answered_challenges, starved_challenges, challenge_from, recorded_faults).hash(into);
 }

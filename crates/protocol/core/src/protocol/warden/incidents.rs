@@ -204,7 +204,9 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn note_repair_start(&mut self, name: &SubjectName) {
         let now = self.now();
         let remember_for = self.policy.timing.ladder_reset;
-        let repairs = &mut self.proposer_state_mut(name).incidents.repairs;
+        let proposer = self.proposer_state_mut(name);
+        proposer.probation.note_repair_start();
+        let repairs = &mut proposer.incidents.repairs;
         repairs.aftermath = RepairAftermath::Down;
 
         let fault = repairs.fault;
@@ -269,13 +271,11 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether the current step has run in this incident, and the service has not passed its probe since.
+    /// Whether the current step has run, and the service has since failed its probation or not passed its probe.
     pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
         let repairs = &subject.proposer.incidents.repairs;
-        subject.is_probed_service()
-            && subject.ledger.has_tried(subject.episode.rung)
-            && repairs.has_run_step
-            && repairs.aftermath == RepairAftermath::Down
+        let awaits_probe = subject.is_probed_service() && repairs.has_run_step && repairs.aftermath == RepairAftermath::Down;
+        subject.ledger.has_tried(subject.episode.rung) && (awaits_probe || subject.proposer.probation.has_failed())
     }
 
     /// Whether the subject has recovered from its last repair, and no quorum has named a fault since. An exit then does

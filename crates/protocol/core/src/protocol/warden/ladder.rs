@@ -73,6 +73,8 @@ impl<C: StatementCodec> Warden<C> {
             StateReason::Blocked
         } else if subject.proposer.has_step_lost_credit {
             StateReason::RecoveredLater
+        } else if subject.is_unprobed_service() && !self.policy.drill {
+            StateReason::Probation
         } else {
             StateReason::Recovered
         };
@@ -81,6 +83,9 @@ impl<C: StatementCodec> Warden<C> {
         // running process is not enough. After a retry, it must also keep working: see `downtime`.
         if was_broken && works && !subject.is_retrying() {
             self.kernel.restart_ladder(name);
+        }
+        if reason == StateReason::Probation {
+            self.start_probation(name);
         }
         self.start_episode(name);
         self.enter_state(name, EpisodeState::Healthy, reason);

@@ -13,6 +13,7 @@
 //!   different fault, and starts a new episode.
 //! * A service that runs without passing its probe when `settle` ends is not known to be helped, and its episode ends.
 //!   If it crashes or is found BROKEN before a pass, it gets the next step, not the same one again.
+//! * A service without a probe that runs when `settle` ends goes on [probation](super::probation).
 //! * After a repair for BROKEN, a persona is judged by its next tick, at the latest after `tick_limit`. If its wrapper
 //!   stops answering in the meantime, it is challenged as usual. A service has recovered as soon as a quorum sees its
 //!   probe pass. Everything else is judged when `settle` ends. That time begins when systemd's job has ended, and a

@@ -3,6 +3,7 @@
 use super::downtime::Downtime;
 use super::facts::health::TrackedFacts;
 use super::incidents::Incidents;
+use super::probation::Probation;
 use super::restraints::UnitCircumstances;
 use super::retries::Retries;
 use crate::protocol::episode::{AccusationRecord, NoRepairCause, RequestedApproval};
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 pub struct ProposerState {
     pub(super) downtime: Downtime,
     pub(super) incidents: Incidents,
+    pub(super) probation: Probation,
     pub(super) circumstances: UnitCircumstances,
     pub(super) tracked: TrackedFacts,
     /// `None` unless the ladder or the budget has been spent since the subject last recovered.

@@ -13,6 +13,7 @@ mod kernel;
 mod lasting;
 mod liars;
 mod operator;
+mod probation;
 mod queue;
 mod restraints;
 mod retries;

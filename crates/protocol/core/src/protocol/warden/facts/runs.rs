@@ -7,10 +7,8 @@ use crate::protocol::evidence::{Activity, JobTrouble, LastExit, UnitContext, Uni
 use crate::protocol::types::{InvocationId, Timestamp};
 use std::time::Duration;
 
-/// Three crashes with runs of at most this length between them are a loop, whatever restarts the unit.
-const MAX_LOOP_RUN: Duration = Duration::from_secs(150);
 /// A run of this length shows that a loop is over.
-const LOOP_ENDS_AFTER: Duration = MAX_LOOP_RUN.saturating_mul(2);
+const LOOP_ENDS_AFTER: Duration = RunHistory::MAX_LOOP_RUN.saturating_mul(2);
 /// The crash of a shorter run is a failed start, and belongs to the crash before it.
 const MIN_WORKING_RUN: Duration = Duration::from_secs(10);
 
@@ -43,6 +41,8 @@ pub struct RunHistory {
 }
 
 impl RunHistory {
+    /// Three crashes with runs of at most this length between them are a loop, whatever restarts the unit.
+    pub(crate) const MAX_LOOP_RUN: Duration = Duration::from_secs(150);
     /// This many crashes within [`Self::CRASH_WINDOW`] are worth a warning.
     pub const FREQUENT_CRASHES: usize = 5;
     pub const CRASH_WINDOW: Duration = Duration::from_hours(1);
@@ -155,7 +155,7 @@ impl RunHistory {
     pub fn crash_loop_run_time(&self) -> Option<Duration> {
         let [Some(_), Some(one), Some(other)] = self.crashed_run_lengths else { return None };
         let longest = one.max(other);
-        (longest <= MAX_LOOP_RUN).then_some(longest)
+        (longest <= Self::MAX_LOOP_RUN).then_some(longest)
     }
 
     /// Whether systemd has restarted the unit after [`Self::FREQUENT_CRASHES`] crashes within [`Self::CRASH_WINDOW`].
