@@ -20,6 +20,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote}
 use zeta_bft_core::protocol::meaning::VerdictMeaning;
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::RECOVERY_PERIOD;
 use zeta_bft_core::protocol::warden::facts::{NextAction, SubjectFacts, SubjectHealth, WardenFacts};
 
 /// The engine reports its facts every few seconds. A longer gap means that the warden was suspended, or that the clock
@@ -65,6 +66,8 @@ struct SubjectWatch {
     stored_spell: Option<Spell>,
     /// The time before this is accounted for, and cannot become downtime.
     settled_ms: u64,
+    /// Whether this warden has seen the subject down. Only then does its core wait for a recovery.
+    has_seen_outage: bool,
     /// Since when the subject's last step has waited for its probe to pass.
     awaits_probe_since: Option<Timestamp>,
     /// The repair results that have not been added to the metrics yet.
@@ -226,6 +229,10 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     let is_failing = watch.spell.is_outage;
     let spell = subject.spells.present.unwrap_or(Spell { start_ms: now_ms, ..Spell::default() });
     let open_outage = subject.outages.last().filter(|outage| outage.end.is_none());
+    let is_interrupted = |outage: &&RecordedOutage| {
+        subject.is_in_outage && outage.end.is_some_and(|end| end.by != OutageEndReason::Recovery)
+    };
+    let interrupted_outage = subject.outages.last().filter(is_interrupted);
     let since_ms = spell.start_ms;
     let may_be_new_run = facts.runs.is_triggered()
         && subject.state == UptimeState::Up
@@ -239,13 +246,13 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     let state = match facts.health {
         SubjectHealth::Works | SubjectHealth::Recovering if !is_failed_job => UptimeState::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
-        SubjectHealth::Runs if open_outage.is_none_or(is_crash_or_hang) => UptimeState::Up,
+        SubjectHealth::Runs if open_outage.or(interrupted_outage).is_none_or(is_crash_or_hang) => UptimeState::Up,
         SubjectHealth::Stopped { .. } => UptimeState::Off,
         // While repairs are held, a subject that does not work counts as off and not as down.
         _ if facts.is_held => UptimeState::Off,
         SubjectHealth::Unseen => UptimeState::Unseen,
         SubjectHealth::Unproven if !is_failing && may_be_new_run => UptimeState::Up,
-        SubjectHealth::Unproven if !is_failing && open_outage.is_none() => UptimeState::Unproven,
+        SubjectHealth::Unproven | SubjectHealth::Runs if !is_failing && open_outage.is_none() => UptimeState::Unproven,
         SubjectHealth::Works
         | SubjectHealth::Recovering
         | SubjectHealth::Runs
@@ -268,6 +275,7 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     }
 
     if is_failing || state == UptimeState::Down {
+        watch.has_seen_outage = true;
         continue_outage(subject, spell, now_ms);
         take_back_uptime(subject, since_ms.max(watch.settled_ms).min(now_ms));
     }
@@ -289,12 +297,15 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
         return;
     };
     end_outage(subject, OutageEnd { at_ms: now_ms, by: end_reason });
+    let time_in_state = Duration::from_millis(now_ms.saturating_sub(subject.since_ms));
     subject.is_in_outage &= match end_reason {
-        OutageEndReason::Recovery => facts.outage.is_some(),
+        // After a restart or a reboot, a broken unit may run for a moment.
+        OutageEndReason::Recovery => {
+            facts.outage.is_some() || (!watch.has_seen_outage && time_in_state < RECOVERY_PERIOD)
+        }
         _ if matches!(facts.health, SubjectHealth::Stopped { .. }) => {
             // A shutdown stops every subject, and a person may stop one to try a fix.
-            facts.next_action != NextAction::Nothing
-                || Duration::from_millis(now_ms.saturating_sub(subject.since_ms)) < MAX_GAP
+            facts.next_action != NextAction::Nothing || time_in_state < MAX_GAP
         }
         _ => true,
     };

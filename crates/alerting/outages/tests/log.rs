@@ -375,6 +375,34 @@ fn an_outage_outlasts_a_reboot_whose_time_is_not_counted() {
 }
 
 #[test]
+fn an_outage_goes_on_after_a_shutdown_unless_the_subject_has_recovered() {
+    for (case, fault, after_start, outages) in [
+        ("the first tick fails", "ENVIRONMENT auth", &[(Runs, 40)][..], 1),
+        ("the first tick works", "ENVIRONMENT auth", &[(Runs, 40), (Works, 20)], 2),
+        ("a short run", "CRASH exited", &[(Works, 4), (Works, 4)], 1),
+        ("a long run", "CRASH exited", &[(Works, 20)], 2),
+    ] {
+        for is_reboot in [false, true] {
+            let mut scene = Scene::new();
+            scene.fails_with(fault, 20);
+            scene.play(&[(STOPPED, 1)]);
+            scene.restart(3600);
+            if is_reboot {
+                let mut record = scene.log.record().clone();
+                record.restart_waits();
+                scene.log = resume(record);
+            }
+
+            scene.facts.subjects[0].fault = None;
+            scene.play(&[(Unseen, 2)]);
+            scene.play(after_start);
+            scene.fails_with(fault, 20);
+            assert_eq!(scene.outages().len(), outages, "{case}, reboot: {is_reboot}");
+        }
+    }
+}
+
+#[test]
 fn blindness_a_suspend_and_a_step_of_the_clock_are_not_recorded() {
     let mut scene = Scene::new();
     scene.play(&[(Unseen, 100), (Down, 10), (Works, 11)]);

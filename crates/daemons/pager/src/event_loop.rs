@@ -407,8 +407,7 @@ impl EventLoop {
         if !self.is_spool_loaded {
             return;
         }
-        let spool = Spool::snapshot(&self.sent, &self.queue).with_memory(self.alerter.memory());
-        let bytes = if self.routes.all.is_empty() { spool.without_alerts() } else { spool }.to_bytes();
+        let bytes = Spool::snapshot(&self.sent, &self.queue).with_memory(self.alerter.memory()).to_bytes();
         if *self.links.spool_bytes.borrow() != bytes {
             self.links.spool_bytes.send_replace(bytes);
         }

@@ -65,11 +65,6 @@ impl Spool {
         Self { addresses: sent.addresses.clone(), ..spool }
     }
 
-    /// Leaves the open alerts out. Without a destination nobody was told of them.
-    pub fn without_alerts(self) -> Self {
-        Self { alerts: Vec::new(), ..self }
-    }
-
     /// Leaves out the pages about failed deliveries that were raised after `since_ms`. From the start of an upgrade, a
     /// warden that pages by itself can deliver nothing, and that is no fault of a destination.
     pub fn without_delivery_failures(mut self, since_ms: u64) -> Self {

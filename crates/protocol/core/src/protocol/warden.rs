@@ -51,6 +51,7 @@ pub use super::kernel::{
     WardenEffect, WardenEvent,
 };
 pub use api::{WardenConfig, WardenInput, WardenOptions};
+pub use downtime::RECOVERY_PERIOD;
 
 use super::codec::StatementCodec;
 use super::episode::{CertifiedFault, EpisodeState, RunningChallenge};

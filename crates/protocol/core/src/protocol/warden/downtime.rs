@@ -15,7 +15,8 @@ use crate::protocol::view::HeldBy;
 use crate::protocol::why::StateReason;
 use std::time::Duration;
 
-const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
+/// How long a subject must work before it has recovered.
+pub const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 /// How long a recovery waits for a second probe, whose interval may be an hour.
 const SECOND_PROBE_WAIT: Duration = Duration::from_secs(60);
 /// How long a unit counts as unsteady after systemd has restarted it.
