@@ -44,7 +44,7 @@ pub(crate) struct RunQuery {
     pub(crate) invocation: Option<String>,
     /// When the subject's outage began, in Unix milliseconds.
     pub(crate) since_ms: Option<u64>,
-    /// Whether the run has not ended. Only its errors are then quoted.
+    /// Whether the run has not ended. Its last line then means nothing.
     #[serde(default)]
     pub(crate) is_running: bool,
     /// What its probe got, to be masked with the unit's secrets.
@@ -73,19 +73,19 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
-    let (mut error_line, quoted) = if run.is_running {
-        (new_errors(&log.text, &log.usual_lines), None)
+    let quote = if run.is_running {
+        // A service that still runs may have logged much since its outage began.
+        let mut early_lines = String::new();
+        if let Some(since_ms) = run.since_ms
+            && new_errors(&log.text, &log.usual_lines).is_none()
+        {
+            early_lines = secrets.mask_lines(&usual::read_lines_at_start_of_outage(unit, &invocation, since_ms).await);
+        }
+        pick_running_line(&log, &early_lines)
     } else {
-        pick_error_line(&log, &policy.kind).unzip()
+        pick_error_line(&log, &policy.kind)
     };
-    // A service that still runs may have logged much since its outage began.
-    if run.is_running
-        && error_line.is_none()
-        && let Some(since_ms) = run.since_ms
-    {
-        let early_lines = usual::read_lines_at_start_of_outage(unit, &invocation, since_ms).await;
-        error_line = new_errors(&secrets.mask_lines(&early_lines), &log.usual_lines);
-    }
+    let (error_line, quoted) = quote.unzip();
 
     let running_unit = run.is_running.then(|| unit.to_owned());
     Some(RunDetails {
@@ -97,6 +97,17 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
         last_lines: masked_last_lines(&log.text),
         ..crash
     })
+}
+
+/// Picks the text to quote about a service that still runs: its new errors, or else those among the `early_lines` of
+/// its outage, or else the unusual line that it repeats most.
+fn pick_running_line(log: &InvocationLog, early_lines: &str) -> Option<(String, QuotedLineKind)> {
+    if let Some(errors) = new_errors(&log.text, &log.usual_lines).or_else(|| new_errors(early_lines, &log.usual_lines)) {
+        return Some((errors, QuotedLineKind::Error));
+    }
+
+    let unusual_lines = usual::remove_usual_lines(&log.text, &log.usual_lines);
+    Some((quote::most_repeated_line(&unusual_lines, MAX_LINE)?, QuotedLineKind::LastLine))
 }
 
 /// The errors in a running service's `log` that are not among its `usual` lines.
@@ -258,6 +269,24 @@ mod tests {
                 InvocationLog { text: text.to_owned(), usual_lines: usual.to_owned(), ..InvocationLog::default() };
             let expected = expected.map(|(line, quoted)| (line.to_owned(), quoted));
             assert_eq!(pick_error_line(&log, &SubjectKind::Unit), expected, "{text}");
+        }
+    }
+
+    /// Constructed in gunicorn's format.
+    #[test]
+    fn a_running_service_is_quoted_by_its_errors_or_else_by_its_most_repeated_unusual_line() {
+        let usual = "[INFO] Booting worker with pid: 7\n";
+        let timeout = "[CRITICAL] WORKER TIMEOUT (pid:8)";
+        let gone = "worker 8 is gone";
+        for (text, early_lines, expected) in [
+            (format!("{timeout}\n{usual}").repeat(10), "", Some((timeout, QuotedLineKind::Error))),
+            (format!("{gone}\n"), timeout, Some((timeout, QuotedLineKind::Error))),
+            (format!("{gone}\n{usual}{usual}").repeat(10) + "reloaded", "", Some((gone, QuotedLineKind::LastLine))),
+            (usual.repeat(10), "", None),
+        ] {
+            let log = InvocationLog { text, usual_lines: usual.to_owned(), ..InvocationLog::default() };
+            let expected = expected.map(|(line, quoted)| (line.to_owned(), quoted));
+            assert_eq!(pick_running_line(&log, early_lines), expected, "{}", log.text);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::{mask, masked_single_line};
 use regex::Regex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 const SEPARATOR: &str = " / ";
@@ -20,16 +20,13 @@ const MAX_WORD: usize = 20;
 /// After a line that ends like this, klog and Rust's `anyhow` print the cause on indented lines.
 const CAUSE_HEADINGS: [&str; 2] = [" err=<", "Caused by:"];
 
-/// Words that mark a line as an error. They are in lower case, as are the [`MINOR_LEVELS`].
-const ERROR_WORDS: [&str; 19] = [
+/// Words that mark a line without a level as an error, in lower case.
+const ERROR_WORDS: [&str; 16] = [
     "error",
     "fatal",
     "panic",
     "exception",
     "failed",
-    "[emerg]",
-    "[alert]",
-    "[crit]",
     "unknown ",
     "unrecognized ",
     "invalid ",
@@ -42,9 +39,26 @@ const ERROR_WORDS: [&str; 19] = [
     "already in use",
     "but not defined",
 ];
-/// A line with one of these is not an error, whatever else it says.
-const MINOR_LEVELS: [&str; 9] =
-    ["[warn", "[note]", "[notice]", "[info]", "[debug]", "level=warn", "level=info", "warning:", " info "];
+/// The names of log levels, in lower case.
+const ERROR_LEVELS: &str = "emerg|emergency|alert|crit|critical|fatal|panic|severe|err|error";
+const MINOR_LEVELS: &str = "warn|warning|note|notice|info|debug|trace";
+
+/// The ways in which a line gives its own level. The one group that takes part in a match holds the level.
+static LEVEL: LazyLock<Regex> = LazyLock::new(|| {
+    let lower = format!("{ERROR_LEVELS}|{MINOR_LEVELS}");
+    let upper = lower.to_ascii_uppercase();
+    let pattern = format!(
+        r#"(?x-u)
+          (?i: \[ (?: \w+: )? ({lower}) \x20* \] )                           # [CRITICAL], or Apache's [core:error]
+        | (?i: \b (?: level | severity ) "? [=:] \x20? "? ({lower}) \b )     # logfmt and JSON
+        | \b ({upper}) \b
+        | (?i: \b (warning | error | fatal | critical) : )
+        | ^ [0-9] [-+0-9:.,/TZ\s]* \s ({lower}) [\s:]                        # after a time
+        | ^ ([IWEF]) [0-9]{{4}} \x20 [0-9]                                   # klog
+        "#
+    );
+    Regex::new(&pattern).expect("the pattern is valid")
+});
 
 /// The patterns that are removed first from a quote that is too long, each with its replacement: the date, time and pid
 /// with which a log line begins, then the directories of long paths, and then the options of a command line.
@@ -116,11 +130,31 @@ fn is_stack_frame(line: &str) -> bool {
     is_go_call || line.starts_with(char::is_whitespace)
 }
 
-/// Whether `line` has an error word, and is not marked with a minor log level such as a warning.
+/// Whether `line` is an error. Its own level decides. Only without one do its words count.
 pub fn is_error_line(line: &str) -> bool {
-    let line = line.to_ascii_lowercase();
-    let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
-    has_any(&ERROR_WORDS) && !has_any(&MINOR_LEVELS)
+    has_error_level(line).unwrap_or_else(|| {
+        let line = line.to_ascii_lowercase();
+        ERROR_WORDS.iter().any(|word| line.contains(word))
+    })
+}
+
+/// Whether the first level that `line` names is that of an error. `None` if it names none.
+fn has_error_level(line: &str) -> Option<bool> {
+    let level = LEVEL.captures(line)?.iter().skip(1).flatten().next()?.as_str();
+    Some(matches!(level, "E" | "F") || ERROR_LEVELS.split('|').any(|name| name.eq_ignore_ascii_case(level)))
+}
+
+/// Quotes the line of `output` that is repeated most, whatever its times and counts, masked and in at most `max_chars`
+/// characters. Of equally frequent lines, it prefers one without a minor level, and then the latest.
+pub fn most_repeated_line(output: &str, max_chars: usize) -> Option<String> {
+    let lines = message_lines(output);
+    let mut counts = BTreeMap::<_, usize>::new();
+    for line in &lines {
+        *counts.entry(without_times_and_counts(line)).or_default() += 1;
+    }
+
+    let rank = |line: &&String| (counts[&without_times_and_counts(line)], has_error_level(line) != Some(false));
+    Some(join_within_limit(vec![masked_single_line(lines.iter().max_by_key(rank)?)], max_chars))
 }
 
 /// The indexes of the lines to quote. If the first and the last error are close together, that is all lines from one to

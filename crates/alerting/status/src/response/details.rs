@@ -111,7 +111,7 @@ pub struct UnwritableDisk {
 pub enum QuotedLineKind {
     #[default]
     Error,
-    /// The run logged nothing that reads as an error.
+    /// The run logged nothing that reads as an error. If it still runs, this is the last of its most repeated lines.
     LastLine,
     /// The last line of a run that logged only what it also logs when it works.
     UsualLine,

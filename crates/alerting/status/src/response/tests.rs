@@ -80,6 +80,8 @@ fn status_has_the_log_and_the_port_that_a_page_has() {
     let (_, mut example) = cases::all().find(|(title, _)| *title == "The probe gets 503").unwrap();
     example.details.probed_run = Some(RunDetails { error_line: Some("no table".into()), ..RunDetails::default() });
     assert_eq!(example.listed().log.as_deref(), Some("\"no table\""));
+    example.details.probed_run.as_mut().unwrap().error_line_kind = super::details::QuotedLineKind::LastLine;
+    assert_eq!(example.listed().log.as_deref(), Some("\"no table\" (its most repeated new line)"));
 
     let mut example = cases::crashed();
     example.details.failed_run.as_mut().unwrap().port_holder = Some("80 is held by nginx".into());

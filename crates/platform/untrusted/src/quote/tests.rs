@@ -45,6 +45,36 @@ fn a_refused_configuration_is_quoted_with_the_line_that_names_the_option() {
 }
 
 #[test]
+fn a_lines_own_level_outranks_its_words() {
+    for (line, is_error) in [
+        ("[2027-01-05 12:06:58 +0000] [811] [CRITICAL] WORKER TIMEOUT (pid:812)", true),
+        ("[Tue Jan 05 12:06:58 2027] [core:crit] [pid 7] no memory", true),
+        ("2027-01-05 12:06:58 SEVERE pool is empty", true),
+        ("[ERROR] no info about user 7; warning: retrying", true),
+        ("failed to get info from db", true),
+        (r#"{"msg":"pool is empty","level":"crit"}"#, true),
+        ("E0105 12:06:58.123456 7 pool.go:9] pool is empty", true),
+        ("I0105 12:06:58.123456 7 pool.go:9] 0 jobs failed", false),
+        ("[2027-01-05 12:06:58 +0000] [811] [INFO] Error log reopened", false),
+        ("INFO:root:0 jobs failed", false),
+        ("2027-01-05T12:06:58Z\tinfo\t0 jobs failed", false),
+        (r#"{"level":"info","msg":"GET /error"}"#, false),
+        ("level=warning msg=\"FATAL is no level\"", false),
+        ("Warning: cannot read the cache", false),
+    ] {
+        assert_eq!(is_error_line(line), is_error, "{line}");
+    }
+}
+
+#[test]
+fn the_most_repeated_line_is_found_whatever_its_numbers() {
+    let log: String = (1..=3).map(|n| format!("12:0{n} worker {n} is gone\n12:0{n} [INFO] worker {n} boots\n")).collect();
+    assert_eq!(most_repeated_line(&(log + "reloaded"), MAX_LINE).unwrap(), "12:03 worker 3 is gone");
+    assert_eq!(most_repeated_line("using password=swordfish", MAX_LINE).unwrap(), "using password=[masked]");
+    assert_eq!(most_repeated_line("\n", MAX_LINE), None);
+}
+
+#[test]
 fn a_launchers_command_line_loses_its_options_before_an_error_is_cut() {
     let typo = postgres(&[
         "LOG:  unrecognized configuration parameter \"shared_bufers\" in file \"/etc/postgresql/15/main/postgresql.conf\" line 816",
