@@ -6,8 +6,8 @@ mod diagnoses;
 mod evidence;
 mod last_ticks;
 mod past;
+mod problems;
 mod question;
-mod warnings;
 
 use super::ask::{
     PATIENCE, Silence, ask_overview, block_on, inspect_client, json_line, print, query, replace_controls,
@@ -20,8 +20,7 @@ use super::terminal::{Terminal, Tone};
 use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
-use warnings::SubjectWarning;
-use zeta_bft_causes::Cause;
+use problems::SubjectProblem;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
@@ -83,7 +82,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return question::run(paths, &subject, args.json);
     }
     if last_ticks::is_guest_only(paths, &args.about) {
-        return explain_guest(paths, &args.about, args.json).map(|()| ExitCode::SUCCESS);
+        return block_on(explain_guest(paths, &args.about, args.json)).map(|()| ExitCode::SUCCESS);
     }
 
     let is_episode = args.about.parse::<EpisodeId>().is_ok();
@@ -150,29 +149,16 @@ async fn print_explanation(
     paths: &Paths,
     about: &str,
     mut explanation: Explanation,
-    NodeOverview { view, problems: mut warnings, .. }: NodeOverview,
+    NodeOverview { view, problems: all_problems, .. }: NodeOverview,
     detail: HistoryDetail,
     json: bool,
 ) -> Result<(), Failure> {
     let mut subject = explanation.subject.take().unwrap_or_default();
-    let listed = ListedSubject { view: &view, problems: &warnings, subject: &subject };
+    let listed = ListedSubject { view: &view, problems: &all_problems, subject: &subject };
     let report = SubjectReport::collect(ReportAudience::Operator, paths, listed, PATIENCE).await;
     let response = &report.response;
     explanation.looks.clone_from(&report.samples);
-    warnings.retain(|problem| {
-        let is_in_headline = response.summary_problem.as_ref() == Some(problem);
-        let is_warning = problem.cause.is_subject_warning()
-            || matches!(
-                problem.cause,
-                Cause::K3sConfigRolledBack
-                    | Cause::K3sRolledBack
-                    | Cause::NeedsHuman
-                    | Cause::PushFails
-                    | Cause::Paused
-            );
-        is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
-    });
-    let warnings = warnings::with_logs(paths, warnings);
+    let problems = problems::collect(paths, &subject.name, all_problems, Some(response));
 
     let is_past_episode = about != subject.name && about != subject.episode;
     let actions = load_step_names(paths);
@@ -213,15 +199,16 @@ async fn print_explanation(
         }
         explanation.receipts = named;
         let terminal = Terminal::stdout();
-        let head = render_conclusion(&explanation, &report, &warnings, terminal) + &diagnoses.render(terminal);
+        let head = render_conclusion(&explanation, &report, &problems, terminal) + &diagnoses.render(terminal);
         return print(&(head + &render_evidence(&explanation, &subject, &report, &last_ticks, detail, terminal)));
     }
 
     let mut json = serde_json::to_value(ExplanationJson { explanation: &explanation, report: &report })?;
     json["receipts"] = receipts_json(&explanation.receipts)?;
     json["subject"] = subject_json(&subject)?;
+    json["problems"] = problems.iter().map(SubjectProblem::to_json).collect();
     if subject.kind == KindName::K3s {
-        json["warnings"] = warnings.iter().map(SubjectWarning::to_json).collect();
+        json["warnings"] = problems.iter().filter(|it| !it.is_in_summary).map(SubjectProblem::to_json).collect();
     }
     if let Some(ticks) = &last_ticks.ticks {
         json["last_ticks"] = serde_json::to_value(ticks)?;
@@ -230,17 +217,25 @@ async fn print_explanation(
     print(&json_line(&json)?)
 }
 
-/// Prints the last ticks of a persona that has no wrapper of its own.
-fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure> {
+/// Prints the problems and the last ticks of a persona that has no wrapper of its own.
+async fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure> {
     let summary = format!("{persona} runs only on other personas' CLIs. `zeta-bft posts` shows where it works now.");
     let last_ticks = LastTicks::read(paths, persona);
+    let overview = ask_overview(paths, QuorumRequest::default()).await.ok();
+    let problems = overview.map(|overview| problems::collect(paths, persona, overview.problems, None));
     if json {
-        return print(&json_line(&serde_json::json!({ "summary": summary, "last_ticks": last_ticks.ticks }))?);
+        let problems: Option<Vec<_>> = problems.map(|all| all.iter().map(SubjectProblem::to_json).collect());
+        let json = serde_json::json!({ "summary": summary, "problems": problems, "last_ticks": last_ticks.ticks });
+        return print(&json_line(&json)?);
     }
 
     let terminal = Terminal::stdout();
     let ticks = render_list(last_ticks::TITLE, last_ticks.lines(usize::MAX), terminal);
-    print(&(terminal.wrap_lines(&summary) + "\n" + &ticks))
+    let problem_lines = match problems {
+        Some(problems) => problems.iter().flat_map(SubjectProblem::lines).collect(),
+        None => vec!["Unknown, because the warden does not answer.".to_owned()],
+    };
+    print(&(terminal.wrap_lines(&summary) + "\n" + &render_list("Problems", problem_lines, terminal) + &ticks))
 }
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
@@ -307,17 +302,17 @@ struct ExplanationJson<'a> {
     report: &'a SubjectReport,
 }
 
-/// Renders the conclusion: the summary, the labelled details below it, and the warnings. If the subject itself works,
-/// its warnings come first, except for notices.
+/// Renders the conclusion: the summary, the labelled details below it, and the subject's other problems. If it
+/// works, those that are trouble come first.
 fn render_conclusion(
     explanation: &Explanation,
     report: &SubjectReport,
-    warnings: &[SubjectWarning],
+    problems: &[SubjectProblem],
     terminal: Terminal,
 ) -> String {
     let health = report.response.assessment.health;
-    let (leading, others): (Vec<_>, Vec<_>) =
-        warnings.iter().partition(|warning| health == Health::Ok && !warning.is_notice());
+    let unstated = problems.iter().filter(|problem| !problem.is_in_summary);
+    let (leading, others): (Vec<_>, Vec<_>) = unstated.partition(|problem| health == Health::Ok && problem.is_trouble());
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary = replace_controls(&explanation.summary).replacen(
         &format!(": {health}"),
@@ -325,8 +320,8 @@ fn render_conclusion(
         1,
     );
     let mut text = String::new();
-    for warning in leading {
-        text.extend(warning.lines().iter().map(|line| terminal.wrap_lines(&(replace_controls(line) + "\n"))));
+    for problem in leading {
+        text.extend(problem.lines().iter().map(|line| terminal.wrap_lines(&(replace_controls(line) + "\n"))));
         text.push('\n');
     }
     text += &(terminal.wrap_lines(&summary) + "\n");
@@ -335,7 +330,7 @@ fn render_conclusion(
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field_line(label, &replace_controls(&detail));
     }
-    text + &render_list("Warnings", others.into_iter().flat_map(SubjectWarning::lines), terminal)
+    text + &render_list(problems::TITLE, others.into_iter().flat_map(SubjectProblem::lines), terminal)
 }
 
 /// Renders the sections that follow the conclusion: the log, the ticks, the agents' reports and the past repairs.
