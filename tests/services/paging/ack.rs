@@ -1,7 +1,8 @@
 //! Tests `zeta-bft ack` on a node that repeats its pages every few seconds.
 
 use crate::delivery::SPOOL;
-use crate::{LOGIN, QUOTA, start, write};
+use crate::{LOGIN, QUOTA, configure, start, write};
+use serde_json::Value;
 use testkit::local::{Node, wait_until};
 use testkit::webhook::Webhook;
 
@@ -61,4 +62,30 @@ fn an_acknowledged_page_sends_no_reminder_after_a_reboot_but_its_news_and_its_en
     node.ask(&["ack", "otto"]);
     write(&node, "error", "");
     wait_until("it is resolved", || about("a: resolved: otto works again") > 0);
+}
+
+#[test]
+fn a_restart_of_up_keeps_the_outage_and_its_acknowledgement_on_a_node_without_a_destination() {
+    let mut node = configure("a", "act", "[policy]\npage_interval = '3s'\n");
+    // After the restart, the wrapper runs for a while before its first tick fails.
+    let config = node.read("etc/node.toml").replace("test ! -s", "sleep 3; test ! -s");
+    let lines: Vec<_> = config.lines().filter(|line| !line.contains("ZETA_BFT_PAGE_TEXT")).collect();
+    write(&node, "etc/node.toml", &lines.join("\n"));
+    node.start_committee();
+
+    write(&node, "error", LOGIN);
+    wait_until("its page is open", || node.run(&["ack", "otto"]).code == 0);
+    node.process = None;
+    node.start_up();
+
+    let is_listed = |kind: &str| {
+        let explained: Value = serde_json::from_str(&node.run(&["explain", "otto", "--json"]).text).unwrap_or_default();
+        explained["problems"].as_array().is_some_and(|problems| problems.iter().any(|problem| problem["kind"] == kind))
+    };
+    wait_until("it is blocked and acknowledged", || is_listed("blocked") && is_listed("acknowledged"));
+    node.process = None;
+
+    let record: Value = serde_json::from_str(&node.read("state/warden/outages.json")).unwrap();
+    let outages = record["subjects"]["otto"]["outages"].as_array().unwrap();
+    assert_eq!(outages.len(), 1, "{outages:#?}");
 }

@@ -7,6 +7,7 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     a_restart_that_never_passes_its_probe_has_not_helped,
+    a_service_that_keeps_crashing_gets_each_step_and_has_one_outage_across_a_reboot,
     a_page_keeps_the_evidence_of_its_cause,
 }
 
@@ -33,11 +34,38 @@ fn a_restart_that_never_passes_its_probe_has_not_helped(stage: &'static Stage) -
     Ok(())
 }
 
+fn a_service_that_keeps_crashing_gets_each_step_and_has_one_outage_across_a_reboot(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let unit = "[Service]\nExecStart=/bin/sh -c 'until [ -e /srv/broken ]; do sleep 0.2; done; sleep 8; exit 1'\n";
+    let node = Node::healthy_with(stage, &Config::acting().service("shop", unit, ""))?;
+    let is_acknowledged = || node.sh("zeta-bft explain shop").out.contains("the page about shop is acknowledged");
+
+    node.ask(&["touch", "/srv/broken"]);
+    node.await_lasting("the ladder is spent", || node.state("shop") == "held");
+    node.await_lasting("its page is open", || node.sh("zeta-bft ack shop").ok());
+    let history = node.ask(&["zeta-bft", "history", "shop"]);
+    assert!(history.contains("step 2") && !history.contains("and helped"), "{history}");
+    node.await_until("explain shows it", is_acknowledged);
+
+    node.off()?;
+    node.boot()?;
+    node.await_until("three vendors after the reboot", || node.quorum().view["vendors_live"] == 3);
+    node.await_lasting("it crashes again", || node.quorum().subject("shop")["health"] == "failing");
+    node.await_until("it is still acknowledged", is_acknowledged);
+    let outages = || node.ask(&["zeta-bft", "history", "--outages", "shop"]);
+    node.await_until("it is recorded", || outages().contains("still down"));
+    assert!(outages().matches("shop down for").count() == 1 && !outages().contains(" outages"), "{}", outages());
+    Ok(())
+}
+
 /// It checks its settings at a start and at a reload, as nginx does.
 const CHECK: &str = "#!/bin/sh\ntest ! -e /run/typo || { echo '[emerg] unknown directive \"bogus\"'; exit 1; }\n";
 const WEB: &str =
     "[Service]\nExecStartPre=/bin/sh /opt/check\nExecStart=/bin/sleep infinity\nExecReload=/bin/sh /opt/check\n";
-const WRITER: &str = "[Service]\nExecStart=/bin/sh -c 'exec sleep infinity 3>>/mnt/data/log'\n";
+/// Its log line is constructed after gunicorn's.
+const WRITER: &str = "[Service]\nExecStart=/bin/sh -c 'exec 3>>/mnt/data/log; until [ -e /run/full ]; do sleep 1; done; \
+    sleep 2; echo \"[CRITICAL] WORKER TIMEOUT\"; exec sleep infinity'\n";
 const KILLED: &str = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestart=always\n\
     ExecStart=/bin/sh -c 'echo Warning: io_uring failed; exec sleep infinity'\n";
 
@@ -62,6 +90,8 @@ fn a_page_keeps_the_evidence_of_its_cause(stage: &'static Stage) -> Result<(), U
         node.holds_for(PATIENCE / 5, "db runs", || node.unit("db.service").runs());
     }
     await_page(&node, "db", "killed by signal 9");
+    assert!(node.sh("zeta-bft explain db").out.contains("db has crashed at least 5 times"));
+    await_page(&node, "writer", "[CRITICAL] WORKER TIMEOUT");
     await_page(&node, "writer", "/mnt/data is full");
     assert!(!pages(&node).contains("systemctl restart writer"), "{}", pages(&node));
 
