@@ -19,8 +19,8 @@ use super::quorum::{detail_lines, subject_json};
 use super::terminal::{Terminal, Tone};
 use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
-use std::process::ExitCode;
 use problems::SubjectProblem;
+use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
@@ -312,7 +312,8 @@ fn render_conclusion(
 ) -> String {
     let health = report.response.assessment.health;
     let unstated = problems.iter().filter(|problem| !problem.is_in_summary);
-    let (leading, others): (Vec<_>, Vec<_>) = unstated.partition(|problem| health == Health::Ok && problem.is_trouble());
+    let (leading, others): (Vec<_>, Vec<_>) =
+        unstated.partition(|problem| health == Health::Ok && problem.is_trouble());
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary = replace_controls(&explanation.summary).replacen(
         &format!(": {health}"),

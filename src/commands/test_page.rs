@@ -1,11 +1,11 @@
 //! `zeta-bft test-page`
 
-use zeta_bft_core::protocol::types::{DAY, millis};
 use super::ask::{PATIENCE, Silence, block_on, json_line, print, replace_controls, response_body, with_timeout};
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::{DAY, millis};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_with_keep_alive;

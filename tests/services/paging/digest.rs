@@ -1,12 +1,12 @@
 //! Tests the daily digest, with mocks of the services and a constructed CLI.
 
-use zeta_bft_core::protocol::types::{DAY, millis};
 use crate::write;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use testkit::local::{Node, stays_true, wait_until};
 use testkit::webhook::Webhook;
+use zeta_bft_core::protocol::types::{DAY, millis};
 use zeta_bft_host::clock;
 
 /// It makes `up` look at the schedule every few seconds.

@@ -9,7 +9,6 @@
 #[cfg(test)]
 mod tests;
 
-use zeta_bft_core::protocol::types::{DAY, utc_day, time_between};
 use crate::fingerprint;
 use crate::inquiry::{Inquiry, InquiryProgress, InquiryStage, InquiryTarget, has_responded};
 use crate::request::DiagnosisRequest;
@@ -18,6 +17,7 @@ use crate::settings::DiagnosisSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use zeta_bft_core::protocol::types::{DAY, time_between, utc_day};
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_published::opinion::ModelReply;
 use zeta_bft_status::overview::NodeOverview;

@@ -1,11 +1,11 @@
 //! An inquiry as the operator sees it: in `explain` and in a page. Others see only who has answered.
 
-use zeta_bft_core::protocol::types::{DAY, time_between};
 use crate::inquiry::{Inquiry, InquiryStage};
 use crate::ledger::{InquiryLedger, InquiryRefusal};
 use crate::selection::VENDORS_TO_ASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use zeta_bft_core::protocol::types::{DAY, time_between};
 use zeta_bft_paging::notice::{SEPARATOR, format_rfc3339};
 use zeta_bft_published::opinion::{self, Diagnosis, ModelReply, Opinion};
 use zeta_bft_published::own_text::{self, TextReader};

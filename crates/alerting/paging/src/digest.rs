@@ -64,7 +64,8 @@ impl ScheduleState {
         let is_after_reset = last_ms > now_ms + millis(DAY) && now_ms - scheduled_ms < 10 * MINUTE_MS;
         if scheduled_ms > last_ms || is_after_reset {
             let undelivered = destinations.iter().map(|to| (*to, DigestAttempts::default())).collect();
-            *self = Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(millis(DAY))), undelivered };
+            *self =
+                Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(millis(DAY))), undelivered };
         }
 
         let mut notices = Vec::new();

@@ -3,13 +3,13 @@
 //! It is a directory of *segments*, each named after the Unix millisecond at which it was begun. Nothing is synced. Each
 //! record begins with a line break, so one that was cut short spoils no other.
 
-use zeta_bft_core::protocol::types::{DAY};
 use serde::Serialize;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
+use zeta_bft_core::protocol::types::DAY;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::{clock, files};
 

@@ -1,10 +1,10 @@
 //! The pager's part of `zeta-bft test-page`.
 
-use zeta_bft_core::protocol::types::{DAY, millis};
 use crate::delivery::Courier;
 use crate::event::Event;
 use tokio::sync::mpsc;
 use zeta_bft_causes::Cause;
+use zeta_bft_core::protocol::types::{DAY, millis};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageResult;
 use zeta_bft_paging::destination::Destination;

@@ -125,7 +125,8 @@ impl ConfigSnapshot {
             }
         };
 
-        let parts: Vec<_> = self.files.iter().cloned().map(keys_read_at_start).filter(|part| !part.is_empty()).collect();
+        let parts: Vec<_> =
+            self.files.iter().cloned().map(keys_read_at_start).filter(|part| !part.is_empty()).collect();
         let bytes = serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise");
         Some(Digest::sha256(&bytes).to_string())
     }

@@ -102,7 +102,8 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
 /// Picks the text to quote about a service that still runs: its new errors, or else those among the `early_lines` of
 /// its outage, or else the unusual line that it repeats most.
 fn pick_running_line(log: &InvocationLog, early_lines: &str) -> Option<(String, QuotedLineKind)> {
-    if let Some(errors) = new_errors(&log.text, &log.usual_lines).or_else(|| new_errors(early_lines, &log.usual_lines)) {
+    if let Some(errors) = new_errors(&log.text, &log.usual_lines).or_else(|| new_errors(early_lines, &log.usual_lines))
+    {
         return Some((errors, QuotedLineKind::Error));
     }
 

@@ -1,9 +1,9 @@
 //! Counts ticks, their tokens and their cost per UTC day, for the daily [`DailyLimits`].
 
-use zeta_bft_core::protocol::types::{utc_day};
 use crate::TokenUsage;
 use crate::settings::DailyLimits;
 use serde::{Deserialize, Serialize};
+use zeta_bft_core::protocol::types::utc_day;
 use zeta_bft_host::clock;
 use zeta_bft_published::wrapper_notes::SpentLimit;
 

@@ -26,8 +26,12 @@ impl World {
             per_day: 4,
             time_limit: Duration::from_mins(2),
         };
-        let mut world =
-            Self { ledger: InquiryLedger::default(), settings, node: NodeOverview::default(), now_ms: 100 * millis(DAY) };
+        let mut world = Self {
+            ledger: InquiryLedger::default(),
+            settings,
+            node: NodeOverview::default(),
+            now_ms: 100 * millis(DAY),
+        };
         world.node.view.threshold = 2;
         world.node.view.subjects.push(SubjectView { name: "k3s".into(), ..SubjectView::default() });
 

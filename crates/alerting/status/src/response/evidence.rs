@@ -63,7 +63,8 @@ impl FaultEvidence {
         let is_silent_exit = details.failed_run.as_ref().is_some_and(is_silent)
             && exit_code.is_some_and(|code| code != 0)
             && assessed.situation.subject.kind == KindName::Unit;
-        let probed_run_line = details.probed_run.as_ref().and_then(|run| Some((run.error_line.as_deref()?, run.error_line_kind)));
+        let probed_run_line =
+            details.probed_run.as_ref().and_then(|run| Some((run.error_line.as_deref()?, run.error_line_kind)));
         let sees_journal = assessed.situation.page.is_some() || details.is_root;
         let has_no_error = sees_journal && (details.probed_run.is_some() || is_silent_exit);
         let log = match probed_run_line {

@@ -68,7 +68,8 @@ fn a_lines_own_level_outranks_its_words() {
 
 #[test]
 fn the_most_repeated_line_is_found_whatever_its_numbers() {
-    let log: String = (1..=3).map(|n| format!("12:0{n} worker {n} is gone\n12:0{n} [INFO] worker {n} boots\n")).collect();
+    let log: String =
+        (1..=3).map(|n| format!("12:0{n} worker {n} is gone\n12:0{n} [INFO] worker {n} boots\n")).collect();
     assert_eq!(most_repeated_line(&(log + "reloaded"), MAX_LINE).unwrap(), "12:03 worker 3 is gone");
     assert_eq!(most_repeated_line("using password=swordfish", MAX_LINE).unwrap(), "using password=[masked]");
     assert_eq!(most_repeated_line("\n", MAX_LINE), None);

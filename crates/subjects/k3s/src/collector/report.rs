@@ -226,7 +226,10 @@ fn details_json(details: &RootDetails) -> serde_json::Result<serde_json::Value> 
         Ok(bytes) => format!("they are too large: {} bytes, limit {MAX_PART_BYTES}", bytes.len()),
         Err(error) => error.to_string(),
     };
-    serde_json::to_value(RootDetails { unseen: vec![format!("the collector's details: {why}")], ..RootDetails::default() })
+    serde_json::to_value(RootDetails {
+        unseen: vec![format!("the collector's details: {why}")],
+        ..RootDetails::default()
+    })
 }
 
 fn report_file(path: &Path) -> PolledFile<PublishedReport> {

@@ -274,7 +274,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the current step has run, and the service has since failed its probation or not passed its probe.
     pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
         let repairs = &subject.proposer.incidents.repairs;
-        let awaits_probe = subject.is_probed_service() && repairs.has_run_step && repairs.aftermath == RepairAftermath::Down;
+        let awaits_probe =
+            subject.is_probed_service() && repairs.has_run_step && repairs.aftermath == RepairAftermath::Down;
         subject.ledger.has_tried(subject.episode.rung) && (awaits_probe || subject.proposer.probation.has_failed())
     }
 

@@ -6,11 +6,11 @@
 //! * After a hold, a stop or any other restart, the result stays unknown.
 //! * A drill has no probation, because it kills one service again and again.
 
+use super::facts::RunHistory;
 use super::{Subject, Warden, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
-use super::facts::RunHistory;
 use std::time::Duration;
 
 /// How many times as long as the short run the next one must last, because runs that end alike still vary.

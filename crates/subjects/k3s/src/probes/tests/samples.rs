@@ -3,9 +3,7 @@
 use super::server::{Reply, Server, answer};
 use super::*;
 use crate::collector::files::FileFacts;
-use crate::collector::report::{
-    CollectedFile, RootDetails, RootFacts, SeenRun, publish, with_owner_for_tests,
-};
+use crate::collector::report::{CollectedFile, RootDetails, RootFacts, SeenRun, publish, with_owner_for_tests};
 use crate::log::fatal::Fatal;
 use crate::probes::UnitRun;
 use crate::probes::supervisor::SupervisorProber;
