@@ -82,7 +82,14 @@ fn the_boot_does_not_wait_for_the_target_but_starting_it_waits_for_the_daemons()
     Unit::read("zeta-bft.target").is("DefaultDependencies", "no");
     for unit in Unit::services().iter().filter(|unit| unit.value("WantedBy").is_some()) {
         unit.is("WantedBy", "zeta-bft.target");
-        unit.is("Before", "zeta-bft.target");
+        if unit.value("ExecStart").is_none_or(|command| !command.ends_with(" lookout")) {
+            unit.is("Before", "zeta-bft.target");
+        }
+    }
+
+    // Each failure of the warden starts these again.
+    for name in ["zeta-bft-lookout.service", "zeta-bft-checks.service"] {
+        assert!(Unit::read(name).value("Before").is_none(), "{name} would keep the boot from finishing");
     }
 }
 

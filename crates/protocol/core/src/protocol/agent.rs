@@ -464,7 +464,9 @@ impl<C: StatementCodec> Agent<C> {
     /// Recomputes every verdict. Returns whether any changed in a way that must be reported at once.
     fn update_verdicts(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) -> bool {
         let mut must_report = false;
+        let lacks_warden = !self.is_warden_link_open();
         for observation in self.observations.values_mut() {
+            observation.lacks_warden = lacks_warden;
             let was_down = observation.attestation().verdict == Verdict::Down;
             if observation.update_verdict(now, &self.health, &self.config.policy.timing) {
                 // While this agent is overloaded, only a change to or from DOWN triggers an immediate heartbeat. Each

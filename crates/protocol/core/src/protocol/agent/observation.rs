@@ -5,7 +5,7 @@
 //! 2. systemd's state ([`classify_with_stop_intent`]): a crash is DOWN CRASH; an operator stop or a transition is
 //!    UNKNOWN.
 //! 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none yet, is
-//!    UNKNOWN.
+//!    UNKNOWN. So is the silence of an agent that has never been heard, while this agent has no warden either.
 //! 4. A wrapper's ticks: ENVIRONMENT is reported without a vote; [`Timing::broken_ticks`] failures in a row are DOWN
 //!    BROKEN. A CLI that cannot be started is ENVIRONMENT if the persona has never worked: it is not installed yet.
 //! 5. Otherwise UP. Waiting between ticks and a long tick are both healthy.
@@ -68,6 +68,8 @@ pub(super) struct Observation {
     is_reply_from_wrong_process: bool,
     /// The subject is an agent that was caught equivocating, so its heartbeats are not trusted.
     pub(super) is_distrusted: bool,
+    /// This agent has no link to the warden. Another agent that has started since has no session to sign heartbeats.
+    pub(super) lacks_warden: bool,
     has_ticks: bool,
     /// Whether the persona is known never to have had a good tick.
     pub(super) has_never_worked: bool,
@@ -116,6 +118,7 @@ impl Observation {
             hang_detector: detector,
             is_reply_from_wrong_process: false,
             is_distrusted: false,
+            lacks_warden: false,
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
             has_never_worked: false,
             tick_reading: None,
@@ -310,7 +313,7 @@ impl Observation {
     /// response pending.
     pub(super) fn hang_deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
         let is_hung = self.attestation.class == Some(FaultClass::Hang);
-        if is_hung || !self.unit_state.is_some_and(|unit| unit.is_running()) {
+        if is_hung || self.may_lack_session() || !self.unit_state.is_some_and(|unit| unit.is_running()) {
             return None;
         }
         self.hang_detector.as_ref().and_then(|detector| detector.deadline(health))
@@ -416,6 +419,7 @@ impl Observation {
             return unknown(Reason::CannotSee);
         }
         match detector.liveness(now, health) {
+            Liveness::Silent if self.may_lack_session() => return unknown(Reason::CannotSee),
             Liveness::Silent => return attest(Verdict::Down, Some(FaultClass::Hang), Reason::PingSilent),
             _ if self.is_reply_from_wrong_process => return unknown(Reason::WrongPeer),
             Liveness::Unheard => return unknown(Reason::Grace),
@@ -428,6 +432,11 @@ impl Observation {
             return up;
         }
         self.judge_ticks(now, up, timing)
+    }
+
+    /// Whether the subject is an agent whose silence may only mean that no warden has given it a session.
+    fn may_lack_session(&self) -> bool {
+        self.lacks_warden && !self.has_ticks && !self.has_responded()
     }
 
     /// Decides the verdict on a wrapper that answers pings, from its ticks. `up` is the verdict if they show no fault.

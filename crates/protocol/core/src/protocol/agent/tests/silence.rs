@@ -29,6 +29,21 @@ fn a_silent_agent_is_hung_even_if_its_wrapper_answers() {
 }
 
 #[test]
+fn an_agent_that_has_started_without_a_warden_is_not_hung_for_its_silence() {
+    let mut alone = Alone::healthy();
+    alone.step(AgentInput::WardenLost);
+    alone.speaking.clear();
+    alone.unit("otto/agent", Some(running(22)));
+    alone.run(60_000);
+    assert_eq!(alone.says("otto/agent"), (UNKNOWN, Some(FaultClass::Unknown), Reason::CannotSee));
+    assert_eq!(alone.says("vera/agent"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent), "it had a session");
+
+    alone.connect(11);
+    alone.run(1_000);
+    assert_eq!(alone.says("otto/agent"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent));
+}
+
+#[test]
 fn replies_from_the_wrong_process_make_the_verdict_unknown() {
     let mut alone = Alone::healthy();
     alone.answering.insert(subject("otto"), 999);
