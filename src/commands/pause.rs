@@ -3,6 +3,7 @@
 use super::ask::{ask_overview, block_on, query};
 use super::config_failure;
 use super::names::select_ticking_personas;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_causes::Cause;
@@ -17,9 +18,11 @@ use zeta_bft_net::grpc::client::sudo_uid;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, TicksRequest, TicksResponse};
 use zeta_bft_posts::commands::hold::HeldTicks;
-use zeta_bft_published::pause::{Pause, TickOrders, read_pauses};
+use zeta_bft_published::pause::{Pause, TickOrders, read_pauses, restore_modes};
 use zeta_bft_settings::duration;
+use zeta_bft_status::health::Health;
 use zeta_bft_status::person::user_name;
+use zeta_bft_status::problems::activity;
 
 /// How long a command waits for the daemons to follow it.
 const WAIT_LIMIT: Duration = Duration::from_secs(15);
@@ -95,7 +98,7 @@ pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Records the pause. Like a hold, it never shortens one that is in force.
 fn pause_persona(paths: &Paths, persona: &PersonaId, mut pause: Pause) -> Result<(), Failure> {
-    let orders = TickOrders::read(paths, persona.as_str());
+    let orders = TickOrders::try_read(paths, persona.as_str()).unwrap_or_default();
     let end = |pause: &Pause| pause.until_ms.unwrap_or(u64::MAX);
     let longer = orders.pause.filter(|earlier| end(earlier) > end(&pause));
     let note = if longer.is_some() { " An earlier, longer pause stays." } else { "" };
@@ -130,7 +133,13 @@ fn follow_running_tick(settings: &Settings, persona: &PersonaId, must_end: bool)
 
 pub(super) fn resume(paths: &Paths, args: &ResumeArgs) -> Result<ExitCode, Failure> {
     let settings = load_as_operator(paths)?;
-    let mut paused: Vec<_> = read_pauses(paths).into_keys().collect();
+    let restored = restore_modes(paths)
+        .map_err(|error| Failure::new(format!("cannot make the pause records readable: {error}")))?;
+    for path in &restored {
+        say!("The daemons can read {} again.", path.display());
+    }
+
+    let mut paused: Vec<_> = read_pauses(paths, []).into_keys().collect();
     if let Some(typed) = &args.target.name {
         // A persona that was removed may still have a pause.
         let is_paused = paused.iter().any(|persona| persona.as_str() == typed);
@@ -147,8 +156,12 @@ pub(super) fn resume(paths: &Paths, args: &ResumeArgs) -> Result<ExitCode, Failu
     }
     for persona in &paused {
         write_orders(paths, persona, &TickOrders { pause: None, ..TickOrders::read(paths, persona.as_str()) })?;
-        wake_wrapper(paths, persona);
         say!("{persona} is no longer paused.");
+    }
+
+    let stalled = if restored.is_empty() { paused } else { activity::members(&settings.policy).cloned().collect() };
+    for persona in &stalled {
+        wake_wrapper(paths, persona);
     }
     await_warden(paths);
     Ok(ExitCode::SUCCESS)
@@ -179,16 +192,21 @@ pub(super) fn wake_wrapper(paths: &Paths, persona: &PersonaId) -> Option<TicksRe
     block_on(async { Ok(query(&paths.wrapper_socket(persona), wake).await.ok()) }).ok()?
 }
 
-/// Waits until a running warden lists the pauses that are in force, so that `status` and repairs agree with the command.
+/// Waits until a running warden shows the pauses that are in force, so that `status` and repairs agree with the command.
 fn await_warden(paths: &Paths) {
     wait_until(|| {
         let asked = block_on(async { Ok(ask_overview(paths, QuorumRequest::default()).await.ok()) });
         let Ok(Some(overview)) = asked else { return true };
 
-        let listed = overview.problems.into_iter().filter(|problem| problem.cause == Cause::Paused);
-        let mut listed: Vec<_> = listed.filter_map(|pause| PersonaId::new(&pause.subject?).ok()).collect();
-        listed.sort();
-        listed.into_iter().eq(read_pauses(paths).into_keys())
+        let records = read_pauses(paths, []);
+        let listed = |cause: Cause| overview.problems.iter().filter(move |problem| problem.cause == cause);
+        let listed_pauses: BTreeSet<_> = listed(Cause::Paused).filter_map(|pause| pause.subject.as_deref()).collect();
+        let pauses = records.iter().filter(|(_, pause)| pause.is_ok()).map(|(name, _)| name.as_str());
+        let mut shown = overview.view.subjects.iter().filter(|subject| subject.assessment().health == Health::Paused);
+
+        listed_pauses.into_iter().eq(pauses)
+            && (listed(Cause::PauseUnreadable).next().is_none() || records.values().any(Result::is_err))
+            && shown.all(|subject| records.keys().any(|name| name.as_str() == subject.name))
     });
 }
 

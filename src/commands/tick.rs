@@ -22,8 +22,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = load_as_operator(paths)?;
     let persona = &select_ticking_personas(&settings, Some(&args.name))?[0];
 
-    if TickOrders::read(paths, persona.as_str()).pause.is_some() {
-        return Err(Failure::new(format!("{persona} is paused")).hint(format!("run `zeta-bft resume {persona}`")));
+    let refusal = |why: String| Failure::new(why).hint(format!("run `zeta-bft resume {persona}`"));
+    let orders = TickOrders::try_read(paths, persona.as_str()).map_err(|record| refusal(record.to_string()))?;
+    if orders.pause.is_some() {
+        return Err(refusal(format!("{persona} is paused")));
     }
     let today = DayUse::read(&settings, persona);
     if today.is_at_limit {

@@ -90,7 +90,7 @@ pub(super) fn render_block(title: &str, lines: &[String], terminal: Terminal) ->
 /// Explains why no model has been asked about the subject's fault. `None` if it has no fault.
 fn why_not_asked(subject: &str, assessment: HealthAssessment) -> Option<String> {
     match (assessment.health, assessment.reason) {
-        (Health::Ok | Health::Stopped | Health::Unknown, _) => None,
+        (Health::Ok | Health::Stopped | Health::Paused | Health::Unknown, _) => None,
         (_, Some(Reason::Quota | Reason::Auth)) => Some("No model is asked about a quota or a login.".to_owned()),
         _ => {
             Some(format!("The models are asked at the next page. To ask now, run `zeta-bft explain {subject} --ask`."))

@@ -220,6 +220,7 @@ impl SubjectOutage<'_> {
         let end = match self.outage.end.map(|end| (end.by, rfc3339_s(end.at_ms / 1000))) {
             Some((OutageEndReason::Recovery, at)) => format!("worked again at {at}"),
             Some((OutageEndReason::Hold, at)) => format!("held at {at}"),
+            Some((OutageEndReason::Pause, at)) => format!("paused at {at}"),
             Some((OutageEndReason::Stop, at)) => format!("stopped at {at}"),
             Some((OutageEndReason::Removal, at)) => format!("removed at {at}"),
             None if is_record_current && self.history.state == UptimeState::Down => "still down".to_owned(),

@@ -152,7 +152,7 @@ fn the_first_line_of_quorum_states_how_many_votes_are_spare_or_missing() {
     let held = SubjectView { margin: 0, ..view().subjects.remove(0) };
     assert!(
         first(&QuorumView { margin: 0, subjects: vec![held], ..view() })
-            .ends_with("; repairs of some subjects are paused")
+            .ends_with("; repairs of some subjects are held or halted")
     );
     let line = |margin| first(&QuorumView { margin, subjects: Vec::new(), ..view() });
     assert!(line(-2).ends_with("; some subjects cannot be repaired: 2 votes are missing"), "{}", line(-2));

@@ -119,7 +119,7 @@ fn repairability_text(overview: &NodeOverview) -> String {
     }
     let is_any_subject_held = view.subjects.iter().any(|subject| subject.held_by.is_some());
     if is_any_subject_held || has(&[Cause::Budget, Cause::Hold]) {
-        return "repairs of some subjects are paused".to_owned();
+        return "repairs of some subjects are held or halted".to_owned();
     }
     if has(&[Cause::Freeze, Cause::MassAccusation]) {
         return "only a crash can be repaired".to_owned();

@@ -72,7 +72,7 @@ pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
     let problem = |subject: &SubjectView| {
         let (kind, verdict) =
             subject.verdicts.iter().find_map(|verdict| match health::reported_health(subject, verdict) {
-                Health::Ok | Health::Unknown => None,
+                Health::Ok | Health::Paused | Health::Unknown => None,
                 Health::Failing => Some((Cause::Failing, verdict)),
                 Health::Blocked => Some((Cause::Blocked, verdict)),
                 Health::Stopped => Some((Cause::Stopped, verdict)),

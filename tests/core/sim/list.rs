@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use zeta_bft_alerter::{NodeFacts, Topic};
 use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::codec::StatementCodec;
+use zeta_bft_core::protocol::health::Health;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::WardenInstance;
+use zeta_bft_core::protocol::view::SubjectStatus;
 use zeta_bft_core::protocol::warden::Warden;
 use zeta_bft_core::protocol::warden::facts::{SubjectHealth, WardenFacts};
 use zeta_bft_outages::OutageLog;
@@ -64,6 +66,10 @@ impl ProblemList {
         self.tracker.set_pager_state(PagerState { open: open.clone(), ..PagerState::default() }, unix_ms);
         let context = ViewContext { roster, policy, is_isolated: true, has_disk_trouble: false, now: facts.at };
         let state = warden.view(facts.at);
+        if let Some(subject) = state.subjects.iter().find(|subject| !agrees_with_pages(subject, facts)) {
+            self.violation =
+                Some(format!("the health that is shown is not the one that pages: {subject:?}, {facts:?}"));
+        }
         let view = view_without_status(&state, context, |_| None);
         let problems = self
             .tracker
@@ -101,6 +107,18 @@ impl ProblemList {
         let mut own =
             problems.iter().filter(|problem| problem.page_topic().as_ref() == Some(topic) || stands_for_it(problem));
         own.any(|problem| problem.since_ms == Some(start_ms) || self.was_clock_set_back)
+    }
+}
+
+/// Whether a subject is `ok` only if it pages as up, and is shown with a fault whenever it pages with one.
+fn agrees_with_pages(subject: &SubjectStatus, facts: &WardenFacts) -> bool {
+    let Some(paged) = facts.subject(subject.subject.as_str()) else { return false };
+    match subject.health.health {
+        Health::Ok => paged.health.is_up(),
+        Health::Failing | Health::Blocked => !paged.health.is_up(),
+        Health::Stopped => matches!(paged.health, SubjectHealth::Stopped { .. }),
+        Health::Paused => paged.is_paused,
+        Health::Unknown => paged.health != SubjectHealth::Down || paged.is_fault_past,
     }
 }
 

@@ -57,7 +57,7 @@ fn a_pause_lets_the_tick_finish_and_outlasts_a_crash_of_the_wrapper_which_is_rep
         let old = node.unit("otto");
         kill(node.pid("otto"), Signal::KILL);
         node.wait_replaced("otto", &old);
-        node.wait_until(PATIENCE, "otto is ok", || node.quorum().subject("otto")["health"] == "ok");
+        node.wait_until(PATIENCE, "otto is paused", || node.quorum().subject("otto")["health"] == "paused");
         node.holds_for(Duration::from_secs(3), "no tick starts", || count(&node, "begun") == begun);
         assert_eq!(node.run(&["tick", "otto"]).status.code(), Some(1));
 
@@ -127,4 +127,45 @@ fn a_persona_that_was_paused_during_a_paged_outage_is_not_said_to_work() {
     kill(node.pid("otto"), Signal::KILL);
     let status = || String::from_utf8(node.run(&["status"]).stdout).unwrap();
     node.wait_until(PATIENCE, "a warning", || status().contains("otto is not known to work"));
+    node.wait_until(PATIENCE, "a new wrapper", || {
+        node.starts("otto") > 1 && node.quorum().subject("otto")["health"] == "paused"
+    });
+    node.wait_until(PATIENCE, "its last tick", || node.quorum().subject("otto")["last_tick"] == "quota");
+    assert!(status().contains("Its last tick failed: quota"), "{}", status());
+    assert_eq!(node.quorum().code, 1);
+}
+
+#[test]
+fn a_pause_is_a_health_of_its_own_that_sends_no_page_and_changes_no_exit_code() {
+    let node = start("200ms", "");
+    node.wait_until(PATIENCE, "a good tick", || results(&node).contains(&"ok".to_owned()));
+    node.ask(&["pause", "--all"]);
+
+    node.wait_until(PATIENCE, "its last tick", || node.quorum().subject("otto")["last_tick"] == "tick_ok");
+    assert_eq!(node.quorum().subject("otto")["health"], "paused");
+    assert!(node.ask(&["status"]).contains("3 of 6 subjects ok, 3 paused"));
+    assert!(node.ask(&["quorum"]).contains("Its last tick succeeded"));
+
+    let gauge = |health| node.metric("zeta_bft_subject_health", &["subject=\"otto\"", health]);
+    node.wait_until(PATIENCE, "the metric", || gauge("health=\"paused\"") > gauge("health=\"ok\""));
+    assert_eq!(count(&node, "pages"), 0);
+}
+
+#[test]
+fn a_record_that_cannot_be_read_stops_the_ticks_and_pages_until_resume_mends_it() {
+    let node = start("200ms", "");
+    node.ask(&["tick", "otto"]);
+    let record = zeta_bft_host::paths::last_valid_config_path(&node.paths).with_file_name("pauses/otto.json");
+    fs::write(&record, "").unwrap();
+
+    node.wait_until(PATIENCE * 2, "a page", || count(&node, "pages") > 0);
+    let page = fs::read_to_string(node.file("pages")).unwrap();
+    assert!(page.contains("pauses/otto.json"), "{page}");
+    assert_eq!(node.quorum().code, 1);
+    let begun = count(&node, "begun");
+    node.holds_for(Duration::from_secs(1), "no tick starts", || count(&node, "begun") == begun);
+
+    node.ask(&["resume", "otto"]);
+    node.wait_until(PATIENCE, "ticks run again", || count(&node, "begun") > begun);
+    node.wait_healthy();
 }

@@ -182,7 +182,7 @@ fn a_failing_persona() {
     let (node, broken) = with_failing_ticks("Error: Cannot find module cli.js", ladder);
     std::fs::write(&broken, "").unwrap();
     await_event(&node, "lior: failing: ");
-    await_event(&node, "lior: repairs paused: no repair step is left");
+    await_event(&node, "lior: repairs halted: no repair step is left");
     assert_state(&node, "failing");
     assert_settles(&node, "explain-verbose", "explain lior --verbose");
 }

@@ -136,7 +136,7 @@ fn report_exhausted_repairs(subject: &SubjectView, section: &mut ReportSection) 
         && subject.is_out_of_repairs()
     {
         let name = &subject.name;
-        let text = format!("repairs are paused: the {limit} is exhausted");
+        let text = format!("repairs are halted: the {limit} is exhausted");
         let fix = format!("run `zeta-bft status {name}` to see how to resume them");
         section.warning("repairs-paused", name, text, fix);
     }

@@ -227,7 +227,7 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
     match files::open_no_follow(path).and_then(find_damage) {
         Ok(None) => {}
         Ok(Some(damage)) => {
-            let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
+            let text = format!("the journal {file} is damaged {damage}; repairs are halted until it is restored");
             section.error("journal-damaged", &file, text, restore_advice);
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

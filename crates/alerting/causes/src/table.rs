@@ -73,6 +73,8 @@ causes! {
     ExecutorDown = "executor_down" => critical(minutes(2)).calm(minutes(1)).repairs(Off("the executor is down"));
     /// The k3s collector or the evidence service is needed, and does not report.
     CollectorDown = "collector_down" => critical(minutes(2));
+    /// A persona runs no ticks, because its pause record cannot be read.
+    PauseUnreadable = "pause_unreadable" => critical(seconds(10));
     /// A source of the problem list has missed its deadline.
     CheckHangs = "check_hangs" => warning(minutes(1));
     /// The node is so slow that the agents' timers keep firing late.

@@ -1,10 +1,10 @@
 //! Builds the record of outages from the core's facts.
 //!
 //! * An outage is recorded once a [bad spell](crate::spells) counts as one, and starts with that spell.
-//! * The outage ends when the subject first works, is held or is stopped. A job works only after a good run.
+//! * The outage ends when the subject first works, or is held, paused or stopped. A job works only after a good run.
 //! * A failure continues the last outage if the core has not confirmed the recovery, if the subject has not worked since
-//!   it was held, briefly stopped or stopped by a repair, or if the outage has outlasted a restart of the warden.
-//! * Time in which the warden did not run or could not see is neither up nor down.
+//!   it was held, paused, briefly stopped or stopped by a repair, or if the outage has outlasted a restart of the warden.
+//! * Time in which the warden did not run or could not see is neither up nor down. Nor is paused time.
 
 mod repairs;
 
@@ -243,7 +243,14 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
     let is_failed_job =
         facts.runs.awaits_good_run() && open_outage.is_some_and(|outage| outage.paged || is_crash_or_hang(outage));
 
+    // The wrapper of a paused persona can recover from a crash or a hang, but no tick shows that another fault is gone.
+    let unrecovered_outage = subject.outages.last().filter(|_| subject.is_in_outage);
+    let has_recovered_in_pause = facts.is_paused
+        && facts.health.is_up()
+        && (facts.health != SubjectHealth::Runs || unrecovered_outage.is_none_or(is_crash_or_hang));
+
     let state = match facts.health {
+        _ if facts.is_paused => UptimeState::Off,
         SubjectHealth::Works | SubjectHealth::Recovering if !is_failed_job => UptimeState::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
         SubjectHealth::Runs if open_outage.or(interrupted_outage).is_none_or(is_crash_or_hang) => UptimeState::Up,
@@ -287,8 +294,10 @@ fn update_history(subject: &mut SubjectHistory, watch: &mut SubjectWatch, facts:
         update_cause(outage, facts, now_ms);
     }
 
-    let end_reason = if state == UptimeState::Up {
+    let end_reason = if state == UptimeState::Up || has_recovered_in_pause {
         OutageEndReason::Recovery
+    } else if facts.is_paused {
+        OutageEndReason::Pause
     } else if facts.is_held {
         OutageEndReason::Hold
     } else if matches!(facts.health, SubjectHealth::Stopped { .. }) {

@@ -50,7 +50,7 @@ pub struct SubjectHistory {
 pub enum UptimeState {
     Up,
     Down,
-    /// Stopped, or held and not working.
+    /// Stopped, paused, or held and not working.
     Off,
     /// Not shown to work, as during a restart. This becomes downtime if the subject then goes down, or stays like this.
     Unproven,
@@ -143,6 +143,7 @@ pub struct OutageEnd {
 pub enum OutageEndReason {
     Recovery,
     Hold,
+    Pause,
     Stop,
     /// The subject was removed from the configuration.
     Removal,

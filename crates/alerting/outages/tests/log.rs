@@ -346,6 +346,27 @@ fn a_start_that_the_core_moves_back_replaces_uptime() {
 }
 
 #[test]
+fn paused_time_is_no_uptime_and_a_restart_during_it_shows_no_recovery() {
+    let mut scene = Scene::new();
+    let set_paused = |scene: &mut Scene, is_paused: bool| {
+        scene.facts.subjects[0].is_paused = is_paused;
+        scene.facts.subjects[0].is_held = is_paused;
+    };
+    set_paused(&mut scene, true);
+    scene.play(&[(Works, 20)]);
+    set_paused(&mut scene, false);
+    scene.play(&[(Down, 20)]);
+    set_paused(&mut scene, true);
+    scene.play(&[(Down, 20), (SubjectHealth::Runs, 30)]);
+
+    let off = UptimeState::Off;
+    assert_eq!(scene.periods()[1..3], [(off, 10, 30), (UptimeState::Down, 30, 50)]);
+    assert_eq!(scene.shop().state, off);
+    assert_eq!(scene.shop().outages[0].end, Some(OutageEnd { at_ms: ms(50), by: OutageEndReason::Pause }));
+    assert!(scene.shop().is_in_outage);
+}
+
+#[test]
 fn a_hold_interrupts_the_outage_a_stop_ends_it_and_neither_is_downtime() {
     let mut scene = Scene::new();
     scene.play(&[(Down, 20)]);

@@ -6,6 +6,7 @@ use crate::tick_log::{LoggedTick, TickResult};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::{DAY, PersonaId, time_between};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -52,8 +53,25 @@ pub struct FailedPushes {
     pub error: String,
 }
 
+/// A tick that has succeeded or failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FinishedTick {
+    pub ended_ms: u64,
+    pub reason: Reason,
+}
+
 impl PersonaActivity {
+    /// The last tick that was neither skipped nor stopped, if it is among the recent ones.
+    pub fn last_finished_tick(&self) -> Option<FinishedTick> {
+        let tick =
+            self.recent_ticks.iter().rfind(|tick| matches!(tick.result(), TickResult::Ok | TickResult::Failed))?;
+        let reason = Reason::from_word(&tick.reason).unwrap_or(Reason::TickFailed);
+        Some(FinishedTick { ended_ms: tick.ended_ms, reason })
+    }
+
     pub fn add_tick(&mut self, tick: &LoggedTick) {
+        // Each new wrapper records its first skipped tick again, which must not push out the ticks that ran.
+        self.recent_ticks.pop_if(|last| last.result() == TickResult::Skipped && last.reason == tick.reason);
         self.recent_ticks.push(LoggedTick { answer: String::new(), error_line: None, ..tick.clone() });
         self.recent_ticks.drain(..self.recent_ticks.len().saturating_sub(RECENT_TICKS));
         if tick.result() == TickResult::Ok {
@@ -149,6 +167,16 @@ mod tests {
     use super::*;
 
     const MINUTE: u64 = 60_000;
+
+    #[test]
+    fn the_last_finished_tick_outlasts_any_number_of_restarts_during_a_pause() {
+        let mut activity = PersonaActivity::default();
+        let reasons = ["tick_ok", "auth", "stopped"].into_iter().chain(["paused"; 3 * RECENT_TICKS]);
+        for (ended_ms, reason) in (0..).zip(reasons) {
+            activity.add_tick(&LoggedTick { ended_ms, reason: reason.to_owned(), ..LoggedTick::default() });
+        }
+        assert_eq!(activity.last_finished_tick(), Some(FinishedTick { ended_ms: 1, reason: Reason::Auth }));
+    }
 
     #[test]
     fn three_requests_a_day_may_page_and_each_ends_with_an_answer_that_has_none() {

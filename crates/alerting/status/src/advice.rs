@@ -9,7 +9,7 @@ use zeta_bft_settings::platform::current_platform;
 
 pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
 pub(crate) const RESET_DAILY_LIMITS: &str =
-    "To reset the daily limits and resume all paused repairs now, run `zeta-bft release --all`.";
+    "To reset the daily limits and resume all halted repairs now, run `zeta-bft release --all`.";
 
 /// The command that ends a hold, so that repairs resume.
 pub(crate) fn release_command(hold: &HoldView) -> String {

@@ -1,6 +1,7 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
 use crate::advice::CHECK_HOST;
+use crate::health::Health;
 use crate::problems::{Problem, Severity, slowness};
 use crate::prospect::{RepairProspect, SubjectContext};
 use crate::response::{SubjectSituation, decide_response};
@@ -49,7 +50,7 @@ pub(crate) fn problems(
     let WardenKnowledge { facts, setup, outside_problems, outage_span, now_ms } = knowledge;
     let mut problems = Vec::new();
     if let Some(damage) = &state.journal_damage {
-        let text = format!("all repairs are paused because the journal is unusable: {damage}");
+        let text = format!("all repairs are halted because the journal is unusable: {damage}");
         let problem = Problem::new(Cause::Journal, Severity::Error, text, RESTORE_JOURNAL);
         // After a disk error, do not advise restoring the journal, which may be intact. The `damage` message already
         // says what to do.
@@ -78,23 +79,25 @@ pub(crate) fn problems(
             now_ms,
         }
     });
-    if view.vendors_live < view.threshold {
-        let down: Vec<_> =
-            contexts.filter_map(|context| problem_without_quorum(context, facts, &agents_advice)).collect();
-        problems.push(no_quorum_problem(view, &down, agents_advice));
-        problems.extend(down);
-        return problems;
+    let has_quorum = view.vendors_live >= view.threshold;
+    if has_quorum {
+        problems.extend(too_few_votes_problem(view, agents_advice));
+    } else {
+        problems.push(no_quorum_problem(view, agents_advice));
     }
-    problems.extend(too_few_votes_problem(view, agents_advice));
+    // The loss of the quorum covers every subject whose health is unknown, and an agent is listed for its vote.
+    let is_listed = |context: &SubjectContext<'_>| {
+        has_quorum || (context.assessment.has_fault() && context.subject.kind != KindName::Agent)
+    };
 
     let listed = [&problems, outside_problems].concat();
-    problems.extend(contexts.filter_map(|context| {
+    problems.extend(contexts.filter(is_listed).filter_map(|context| {
         let SubjectContext { subject, span, .. } = context;
         let prospect = match facts.subject(&subject.name) {
             Some(facts) => RepairProspect::from_facts(context, facts),
             None => RepairProspect::from_view(view, subject, setup),
         };
-        situation_problem(SubjectSituation {
+        let problem = situation_problem(SubjectSituation {
             view,
             subject,
             prospect: &prospect,
@@ -103,7 +106,8 @@ pub(crate) fn problems(
             span,
             page: None,
             now_ms,
-        })
+        })?;
+        Some(if has_quorum { problem } else { problem.with_normal_at_start(true) })
     }));
     problems
 }
@@ -139,9 +143,9 @@ fn absent_agents_advice(agent_problems: &[Problem]) -> String {
     format!("Bring back each agent that cannot vote ({names}). {shown}")
 }
 
-/// The problem that too few vendors can vote. It names the subjects whose health is therefore unknown: all but the
-/// agents and those in `down_problems`.
-fn no_quorum_problem(view: &QuorumView, down_problems: &[Problem], next_step: String) -> Problem {
+/// The problem that too few vendors can vote. It names the subjects, other than agents, whose health is unknown, or
+/// will be once the last verdicts expire.
+fn no_quorum_problem(view: &QuorumView, next_step: String) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
@@ -149,43 +153,13 @@ fn no_quorum_problem(view: &QuorumView, down_problems: &[Problem], next_step: St
         format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
 
     let is_unseen = |subject: &&SubjectView| {
-        subject.kind != KindName::Agent
-            && down_problems.iter().all(|problem| problem.subject.as_ref() != Some(&subject.name))
+        subject.kind != KindName::Agent && matches!(subject.assessment().health, Health::Ok | Health::Unknown)
     };
     let unseen: Vec<_> = view.subjects.iter().filter(is_unseen).map(|subject| subject.name.as_str()).collect();
     if !unseen.is_empty() {
         text += &format!(". The health of {} is unknown", unseen.join(", "));
     }
     Problem::new(Cause::NoQuorum, Severity::Error, text, next_step).with_normal_at_start(true)
-}
-
-/// The problem of a subject that the service manager shows to be down, which takes no quorum. An agent is listed for
-/// its vote instead.
-fn problem_without_quorum(context: SubjectContext<'_>, facts: &WardenFacts, next_step: &str) -> Option<Problem> {
-    let subject = context.subject;
-    let name = &subject.name;
-    let facts = facts.subject(name)?;
-    if facts.health != facts::SubjectHealth::Down || subject.kind == KindName::Agent {
-        return None;
-    }
-
-    let state = if facts.restarts.is_some_and(|restarts| restarts.is_crash_loop) {
-        "it keeps crashing"
-    } else if subject.pid.is_none() {
-        "it is down"
-    } else {
-        return None;
-    };
-
-    let prospect = RepairProspect::from_facts(context, facts);
-    let text =
-        format!("{name}: failing: {}", prospect.explanation.as_ref().map_or(state, |explanation| &explanation.text));
-    Some(Problem {
-        repair: prospect.repair.clone(),
-        is_explained_by_warden: prospect.explanation.is_some(),
-        prospect: Some(prospect),
-        ..Problem::new(Cause::Failing, Severity::Error, text, next_step).with_subject(name).with_normal_at_start(true)
-    })
 }
 
 /// The warning about the subjects whose repair lacks votes, which a negative `margin` shows. `None` if there are none.

@@ -19,7 +19,7 @@ pub(crate) fn describe_dissenting_agents(view: &QuorumView, subject: &SubjectVie
             Some(Health::Failing) => return None,
             Some(Health::Ok) => "reports it up",
             Some(Health::Blocked | Health::Stopped) => "reports another cause",
-            Some(Health::Unknown) | None => "cannot check it",
+            Some(Health::Unknown | Health::Paused) | None => "cannot check it",
         };
         Some(format!("{}'s agent {words}", agent.persona))
     };

@@ -108,6 +108,7 @@ fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: Caus
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
+        (Health::Paused, _) => "is paused",
         (Health::Blocked, _) if assessment.awaits_cli() => "waits for its CLI",
         (Health::Failing, _) if assessment.is_from_probe(subject) => "is failing",
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {

@@ -59,12 +59,13 @@ impl NodeOverview {
 
     /// The counts in words, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
     pub fn totals_text(&self) -> String {
-        let Counts { subjects, ok, recovering, vendors, .. } = self.counts;
+        let Counts { subjects, ok, recovering, paused, vendors, .. } = self.counts;
         let idle = if self.has_no_working_persona() { "no persona can work; " } else { "" };
         let recovering = if recovering == 0 { String::new() } else { format!("{recovering} recovering, ") };
+        let paused = if paused == 0 { String::new() } else { format!("{paused} paused, ") };
 
         format!(
-            "{idle}{ok} of {subjects} subjects ok, {recovering}{} of {vendors} vendors can vote",
+            "{idle}{ok} of {subjects} subjects ok, {recovering}{paused}{} of {vendors} vendors can vote",
             self.view.vendors_live
         )
     }
@@ -75,7 +76,7 @@ impl NodeOverview {
         let view = &self.view;
         let mut parts = vec![format!("{}: {}", self.status_text(), self.totals_text())];
         if is_journal_unwritable {
-            parts.push("repairs paused: the journal cannot be written".to_owned());
+            parts.push("repairs halted: the journal cannot be written".to_owned());
         }
         if view.mode == Mode::Observe {
             parts.push("observe mode".to_owned());

@@ -55,7 +55,7 @@ fn overview(
 ) -> NodeOverview {
     let context =
         ViewContext { roster: &roster(), policy: &policy(), is_isolated: true, has_disk_trouble: false, now: now.boot };
-    let state = zeta_bft_core::fixture::assessed(view, &policy());
+    let state = zeta_bft_core::fixture::shown(view, &policy(), facts);
     let view = view_without_status(&state, context, |_| None);
     tracker.overview(&CoreSnapshot::new(now.boot, view, state, facts.clone(), log), context, now.unix_ms)
 }
@@ -120,6 +120,7 @@ fn facts_with(next: NextAction) -> WardenFacts {
         kind: SubjectKind::Wrapper(persona("otto")),
         health: facts::SubjectHealth::Down,
         is_held: false,
+        is_paused: false,
         outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false, is_only_noticed: false }),
         recovery_count: 0,
         fault: None,

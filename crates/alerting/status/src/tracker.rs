@@ -6,6 +6,7 @@
 use super::ViewContext;
 use super::committee::{self, WardenKnowledge};
 use super::ends::{self, EndEvidenceFinder};
+use super::health::Health;
 use super::overview::NodeOverview;
 use super::problem_log::{ProblemLog, StoredProblems};
 use super::problems::node_watch::{self, OpenPage};
@@ -24,7 +25,9 @@ use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::{Timestamp, millis};
 use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth, WardenFacts};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView, UndeliveredPages};
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_outages::OutageSpan;
+use zeta_bft_published::activity::FinishedTick;
 use zeta_bft_published::warnings::Warning;
 
 pub use zeta_bft_alerter::rules::START_LIMIT;
@@ -65,6 +68,8 @@ struct TrackerState {
     disks: Option<DiskDependencies>,
     /// `None` until they are first read.
     warnings: Option<AgentWarnings>,
+    /// The last finished tick of each paused persona.
+    last_ticks: BTreeMap<String, FinishedTick>,
     pager: PagerState,
     log: ProblemLog,
 }
@@ -98,6 +103,10 @@ impl ProblemTracker {
 
     pub fn set_warnings(&self, warnings: AgentWarnings) {
         self.lock_state().warnings = Some(warnings);
+    }
+
+    pub fn set_last_ticks(&self, last_ticks: BTreeMap<String, FinishedTick>) {
+        self.lock_state().last_ticks = last_ticks;
     }
 
     pub fn set_runbooks(&self, runbooks: RunbookOverview) {
@@ -140,7 +149,7 @@ impl ProblemTracker {
             collapse_startup_problems(&mut problems, &core.view, started_ms);
         }
         problems.extend(state.log.unlisted_pages().map(ends::open_page_problem));
-        NodeOverview::new(core.view.clone(), problems, core.results.clone())
+        NodeOverview::new(state.with_last_ticks(core.view.clone()), problems, core.results.clone())
     }
 }
 
@@ -148,6 +157,15 @@ impl TrackerState {
     fn open_outages(&self) -> BTreeMap<String, u64> {
         let outage = |(topic, start_ms): (&Topic, &u64)| Some((topic.outage_subject()?.to_owned(), *start_ms));
         self.pager.open.iter().filter_map(outage).collect()
+    }
+
+    fn with_last_ticks(&self, mut view: QuorumView) -> QuorumView {
+        for subject in view.subjects.iter_mut().filter(|subject| subject.assessment().health == Health::Paused) {
+            let tick = self.last_ticks.get(&subject.name);
+            subject.last_tick = tick.map(|tick| tick.reason.to_string());
+            subject.last_tick_at = tick.map(|tick| rfc3339_s(tick.ended_ms / 1000));
+        }
+        view
     }
 
     /// The problems of all sources. Only some have a start yet.

@@ -43,22 +43,39 @@ pub fn health_headline(subject: &SubjectView, assessment: HealthAssessment) -> S
         return format!("{name}: starting: its first tick is running");
     }
 
+    let agreement = match assessment.vendors {
+        0 => String::new(),
+        vendors => format!(" ({vendors} vendors agree)"),
+    };
     match (assessment.health, assessment.reason) {
         (_, reason) if assessment.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
         }
         (Health::Ok, _) => format!("{name}: healthy ({} vendors report it up)", assessment.vendors),
+        (Health::Paused, _) => match subject.last_tick.as_deref() {
+            Some(reason) => format!("{name}: paused; its last tick {}", tick_end_text(reason)),
+            None => format!("{name}: paused"),
+        },
         (Health::Stopped, Some(reason @ Reason::FrozenUnit)) => format!("{name}: {health}: {}", cause(reason)),
         (Health::Unknown, None) => format!("{name}: health unknown: too few vendors agree"),
         (Health::Unknown, Some(reason)) => format!("{name}: health unknown: {}", cause(reason)),
         (Health::Failing, Some(Reason::CannotSee)) => {
-            format!("{name}: {health}: it does not work, for an unknown reason ({} vendors agree)", assessment.vendors)
+            format!("{name}: {health}: it does not work, for an unknown reason{agreement}")
         }
         (_, reason) => {
             let cause = reason.map_or("agents report different causes", cause);
             let until = until_suffix(subject, assessment);
-            format!("{name}: {health}: {cause}{until} ({} vendors agree)", assessment.vendors)
+            format!("{name}: {health}: {cause}{until}{agreement}")
         }
+    }
+}
+
+/// How a tick with this reason has ended, in words that follow "its last tick".
+pub(crate) fn tick_end_text(reason: &str) -> String {
+    match Reason::from_word(reason) {
+        Some(Reason::TickOk) => "succeeded".to_owned(),
+        Some(Reason::TickFailed) | None => "failed".to_owned(),
+        Some(reason) => format!("failed: {}", reason_text(reason)),
     }
 }
 
@@ -215,11 +232,11 @@ pub fn repair_text(
         StateName::Reconciling => "the warden restarted during a repair and is checking its result".to_owned(),
         StateName::Frozen => "only crashes are repaired for now, because the host itself may be at fault".to_owned(),
         StateName::Held => match subject.held_by {
-            Some(Known(HeldBy::Ladder)) => format!("repairs paused: no repair step is left. {outlook}"),
-            Some(Known(HeldBy::Budget)) => format!("repairs paused: the budget is spent. {outlook}"),
-            Some(Known(HeldBy::Journal)) => "repairs paused: the warden's journal is unusable".to_owned(),
-            Some(_) => "repairs paused by an operator's hold".to_owned(),
-            None => "repairs paused".to_owned(),
+            Some(Known(HeldBy::Ladder)) => format!("repairs halted: no repair step is left. {outlook}"),
+            Some(Known(HeldBy::Budget)) => format!("repairs halted: the budget is spent. {outlook}"),
+            Some(Known(HeldBy::Journal)) => "repairs halted: the warden's journal is unusable".to_owned(),
+            Some(_) => "repairs held by an operator".to_owned(),
+            None => "repairs halted".to_owned(),
         },
     })
 }
@@ -238,7 +255,7 @@ pub fn repair_state_cell(subject: &SubjectView) -> &str {
     match &subject.state {
         Known(StateName::Healthy) => "idle",
         Known(StateName::Operator) => "off",
-        Known(StateName::Held) if subject.held_by.as_ref().is_some_and(|by| *by != HeldBy::Operator) => "paused",
+        Known(StateName::Held) if subject.held_by.as_ref().is_some_and(|by| *by != HeldBy::Operator) => "halted",
         state => state,
     }
 }

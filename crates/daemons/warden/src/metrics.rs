@@ -109,9 +109,9 @@ impl WardenMetrics {
         let help = "Repairs left in the subject's budget";
         let budget =
             FixedFamily::with_label(&mut registry, "zeta_bft_repair_budget_remaining", help, "subject", &subjects);
-        let help = "1 while repairs of the subject are paused, until a release or a budget refill";
+        let help = "1 while repairs of the subject are held or halted, until a release or a budget refill";
         let held = FixedFamily::with_label(&mut registry, "zeta_bft_held", help, "subject", &subjects);
-        let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
+        let help = "1 for the subject's health, 0 for all others";
         let health =
             FixedFamily::per_subject(&mut registry, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
 

@@ -89,7 +89,7 @@ impl OpenJournal {
         let roster = last_roster(&opened.records, &Proto);
         let mut journal = opened.journal;
         if let Some(damage) = &recovered.damage {
-            error!(damage, "the journal is unusable; all repairs are paused");
+            error!(damage, "the journal is unusable; all repairs are halted");
             return Ok(Self { journal: None, disk: None, recovered, roster });
         }
 

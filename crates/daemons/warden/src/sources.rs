@@ -7,7 +7,7 @@ use crate::metrics::WardenMetrics;
 use crate::pager_link::Pager;
 use crate::settings::WardenSettings;
 use crate::survey::Source;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,9 +15,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_host::clock;
+use zeta_bft_published::activity::{FinishedTick, read_all as read_activity};
 use zeta_bft_published::pause::read_pauses;
 use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{self, SurveyedNode, activity, disk, executor, journal};
@@ -46,6 +47,7 @@ pub(super) fn all_sources(parts: SourceParts) -> Vec<Source> {
     let SourceParts { settings, roster, tracker, metrics, pager, to_core, journal_file, is_executor_failing } = parts;
     let mut sources = vec![
         pauses(to_core.clone()),
+        pause_notices(tracker.clone()),
         executor(to_core, is_executor_failing),
         agents_warnings(roster, tracker.clone()),
         Source::new("the pager", move |node| Vec::from_iter(pager.absence_problem(&node.paths))),
@@ -75,7 +77,7 @@ pub(super) fn all_sources(parts: SourceParts) -> Vec<Source> {
 fn pauses(to_core: mpsc::UnboundedSender<WardenInput>) -> Source {
     let last_paused = Mutex::new(BTreeSet::new());
     Source::new("the pauses", move |node| {
-        let pauses = read_pauses(&node.paths);
+        let pauses = read_pauses(&node.paths, activity::members(&node.policy).cloned());
         let paused: BTreeSet<_> = pauses.keys().filter_map(|name| SubjectName::new(name.as_str()).ok()).collect();
 
         let mut last_paused = last_paused.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +85,30 @@ fn pauses(to_core: mpsc::UnboundedSender<WardenInput>) -> Source {
             last_paused.clone_from(&paused);
             let _ = to_core.send(WardenInput::PausesRead(paused));
         }
-        pauses.iter().map(|(name, pause)| activity::pause_notice(name, pause)).collect()
+        activity::unreadable_pause_problems(&pauses)
+    })
+}
+
+/// Lists each pause with its persona's last tick. That is in a wrapper's file, for which the core must not wait.
+fn pause_notices(tracker: ProblemTracker) -> Source {
+    Source::new("the paused personas", move |node| {
+        let members = || activity::members(&node.policy);
+        let pauses = read_pauses(&node.paths, members().cloned());
+
+        let mut last_ticks = BTreeMap::new();
+        if !pauses.is_empty() {
+            let all = read_activity(&node.paths, members(), staffing::count_posts(&node.policy) > 0);
+            let last_tick = |name: &PersonaId| Some((name.to_string(), all.get(name)?.last_finished_tick()?));
+            last_ticks.extend(pauses.keys().filter_map(last_tick));
+        }
+
+        let notices = pauses.iter().filter_map(|(name, pause)| {
+            let last_tick = last_ticks.get(name.as_str()).map(|tick: &FinishedTick| tick.reason);
+            Some(activity::pause_notice(name, pause.as_ref().ok()?, last_tick))
+        });
+        let notices = notices.collect();
+        tracker.set_last_ticks(last_ticks);
+        notices
     })
 }
 

@@ -59,7 +59,7 @@ fn may_have_crashed(subject: &SubjectView) -> bool {
     let is_down = match assessment.health {
         Health::Failing => subject.pid.is_none() || assessment.reason == Some(Reason::AutoRestart),
         Health::Unknown => true,
-        Health::Ok | Health::Blocked | Health::Stopped => false,
+        Health::Ok | Health::Blocked | Health::Stopped | Health::Paused => false,
     };
     is_down && subject.kind == KindName::Unit
 }

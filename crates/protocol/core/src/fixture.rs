@@ -1,5 +1,6 @@
 //! Test data for other crates: a policy, a healthy status view and receipts, all based on the test roster.
 
+use crate::protocol::evidence::UnitReading;
 use crate::protocol::evidence::{Attestation, EvidenceStrength, ExitZero, FaultClass, Reason, Verdict};
 use crate::protocol::health::{Health, HealthAssessment, HealthReport};
 use crate::protocol::policy::{BudgetPolicy, Mode, Policy, RepairRules, SubjectKind, SubjectPolicy, Timing};
@@ -9,6 +10,7 @@ use crate::protocol::types::{
     BootId, Digest, EpisodeId, Incarnation, Round, Rung, SessionIncarnation, Timestamp, WardenInstance,
 };
 use crate::protocol::view::{PersonaStatus, SubjectStatus, WardenView};
+use crate::protocol::warden::facts::{HealthEvidence, WardenFacts};
 use crate::wire::Proto;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -189,4 +191,26 @@ pub fn assessed(view: &WardenView, policy: &Policy) -> WardenView {
         SubjectStatus { health: HealthAssessment::tally(&reports, 2), ..status.clone() }
     };
     WardenView { subjects: view.subjects.iter().map(assess).collect(), ..view.clone() }
+}
+
+/// Like [`assessed`], but each subject that has `facts` is shown as the warden shows it. Its unit has crashed if it is
+/// down without a process, unless the agents say that it is left to the operator.
+pub fn shown(view: &WardenView, policy: &Policy, facts: &WardenFacts) -> WardenView {
+    let mut view = assessed(view, policy);
+    for status in &mut view.subjects {
+        let Some(facts) = facts.subject(status.subject.as_str()) else { continue };
+        let has_process = status.pid.is_some();
+        let unit = match status.verdicts.first() {
+            Some((_, verdict)) if verdict.class == Some(FaultClass::Operator) => UnitReading::Operator(verdict.reason),
+            _ if has_process => UnitReading::Running,
+            _ => UnitReading::Crashed(Reason::Exited),
+        };
+        status.health = facts.shown_health(HealthEvidence {
+            reported: status.health,
+            unit: Some(unit),
+            has_process,
+            is_crash_looping: facts.restarts.is_some_and(|restarts| restarts.is_crash_loop),
+        });
+    }
+    view
 }

@@ -132,8 +132,11 @@ fn hold_lines(view: &QuorumView) -> Vec<String> {
         let until = hold.until.as_deref().unwrap_or("released");
         format!("- {subject}, until {until}: {}", untrusted::safe_line(&hold.reason))
     });
-    let stopped = view.subjects.iter().filter(|subject| subject.assessment().health == Health::Stopped);
-    holds.chain(stopped.map(|subject| format!("- {}: stopped by the operator", subject.name))).collect()
+    let left =
+        view.subjects.iter().filter(|subject| matches!(subject.assessment().health, Health::Stopped | Health::Paused));
+    holds
+        .chain(left.map(|subject| format!("- {}: {} by the operator", subject.name, subject.assessment().health)))
+        .collect()
 }
 
 /// Describes each subject that has a problem: its state, the evidence, the agents' verdicts and the repairs tried.
@@ -149,7 +152,7 @@ async fn broken_subject_lines(
     let has_problem = |subject: &&SubjectView| match subject.assessment().health {
         Health::Failing | Health::Blocked => true,
         Health::Unknown => subject.state != StateName::Healthy,
-        Health::Ok | Health::Stopped => is_incident(subject),
+        Health::Ok | Health::Stopped | Health::Paused => is_incident(subject),
     };
     let mut subjects: Vec<_> = view.subjects.iter().filter(has_problem).collect();
     subjects.sort_by_key(|subject| !is_incident(subject));

@@ -14,6 +14,8 @@ super::tests! {
     a_unit_that_stays_activating_is_left_alone,
     an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked,
     freezing_the_whole_node_causes_no_repair,
+    a_boot_without_the_wardens_key_finishes_and_blames_no_agent,
+    private_pause_records_are_an_error_that_resume_mends,
 }
 
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
@@ -160,5 +162,37 @@ fn freezing_the_whole_node_causes_no_repair(stage: &'static Stage) -> Result<(),
     let lior = node.unit("zeta-lior.service");
     node.signal("zeta-lior.service", "KILL");
     node.await_replaced("zeta-lior.service", &lior);
+    Ok(())
+}
+
+fn a_boot_without_the_wardens_key_finishes_and_blames_no_agent(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::healthy_with(stage, &Config::observing())?;
+    node.sh(": >/etc/zeta-bft/keys/warden.pem").expect_ok();
+    node.off()?;
+    node.boot_until(&["systemctl", "is-active", "multi-user.target"], &["active"])?;
+
+    node.await_lasting("the boot finishes", || node.sh("systemctl is-system-running | grep -qv starting").ok());
+    let status = node.sh("zeta-bft status || true").expect_ok().to_owned();
+    assert!(status.contains("warden.pem is not") && !status.contains("/agent: failing"), "{status}");
+    Ok(())
+}
+
+fn private_pause_records_are_an_error_that_resume_mends(stage: &'static Stage) -> Result<(), Unavailable> {
+    const PAUSES: &str = "/var/lib/zeta-bft-config/pauses";
+    let node = Node::healthy_with(stage, &Config::observing())?;
+    node.ask(&["zeta-bft", "pause", "vera"]);
+    node.ask(&["zeta-bft", "tick", "otto"]);
+
+    for (path, stopped) in [(PAUSES.to_owned(), "lior, otto, vera"), (format!("{PAUSES}/otto.json"), "otto")] {
+        node.ask(&["chmod", "go-rwx", &path]);
+        let wanted = format!("the ticks of {stopped} have stopped: cannot read {path}: Permission denied");
+        let status = || node.sh("zeta-bft status --json || true").expect_ok().to_owned();
+        node.await_lasting(&wanted, || status().contains(&wanted));
+
+        assert!(node.ask(&["zeta-bft", "resume", "otto"]).contains(&format!("can read {path} again")));
+        let quorum = node.quorum();
+        assert!(quorum.subject("vera")["health"] == "paused" && quorum.subject("lior")["health"] == "ok", "{quorum:?}");
+        assert!(!status().contains("have stopped"));
+    }
     Ok(())
 }

@@ -68,6 +68,7 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         kind,
         health: SubjectHealth::Works,
         is_held: false,
+        is_paused: false,
         outage: None,
         recovery_count: 0,
         fault: None,

@@ -28,6 +28,7 @@ pub(crate) fn count_subjects(view: &QuorumView, problems: &[Problem]) -> Counts 
         counts.subjects += 1;
         counts.ok += u32::from(works && !is_recovering);
         counts.recovering += u32::from(is_recovering);
+        counts.paused += u32::from(assessment.health == Health::Paused);
         if subject.kind == KindName::Persona {
             counts.personas += 1;
             counts.personas_ok += u32::from(works);

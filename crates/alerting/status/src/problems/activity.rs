@@ -1,13 +1,17 @@
 //! Reports what personas do, as opposed to whether they work: a pause, a request for a person, and pushes that fail.
+//! Also reports a pause record that cannot be read.
 
 use super::{Problem, Severity, SurveyedNode};
+use crate::wording;
+use std::collections::BTreeMap;
 use zeta_bft_causes::Cause;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::activity::{self, FailedPushes, HumanRequest};
-use zeta_bft_published::pause::Pause;
+use zeta_bft_published::pause::{Pause, UnreadableRecord};
 use zeta_bft_published::staffing;
 use zeta_bft_untrusted::safe_line;
 
@@ -30,15 +34,46 @@ pub fn members(policy: &Policy) -> impl Iterator<Item = &PersonaId> {
     })
 }
 
-pub fn pause_notice(name: &PersonaId, pause: &Pause) -> Problem {
+/// The notice of a pause. `last_tick` is the reason with which the persona's last finished tick has ended.
+pub fn pause_notice(name: &PersonaId, pause: &Pause, last_tick: Option<Reason>) -> Problem {
     let until = pause.until_ms.map(|ms| format!(" until {}", rfc3339_s(ms / 1000))).unwrap_or_default();
     let reason = pause.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let text = safe_line(&format!("{name} is paused by {}{until}{reason}", pause.by));
+    let mut text = safe_line(&format!("{name} is paused by {}{until}{reason}", pause.by));
+    if let Some(ended) = last_tick {
+        text = format!("{}. Its last tick {}", text.trim_end_matches('.'), wording::tick_end_text(ended.as_str()));
+    }
 
     let next_step = format!("To let it work again, run `zeta-bft resume {name}`.");
     let since_ms = Some(pause.since_ms).filter(|ms| *ms > 0);
     let problem = Problem::new(Cause::Paused, Severity::Notice, text, next_step);
     Problem { until_ms: pause.until_ms, ..problem.with_subject(name.as_str()).with_start(since_ms) }
+}
+
+/// One error for each file or directory of `pauses` that cannot be read. It has no subject, because a pause silences
+/// its subject's pages.
+pub fn unreadable_pause_problems(pauses: &BTreeMap<PersonaId, Result<Pause, UnreadableRecord>>) -> Vec<Problem> {
+    let mut personas = BTreeMap::<_, Vec<_>>::new();
+    for (name, pause) in pauses {
+        if let Err(record) = pause {
+            personas.entry(record).or_default().push(name.as_str());
+        }
+    }
+
+    let problem = |(record, names): (&UnreadableRecord, Vec<&str>)| {
+        let names = names.join(", ");
+        let path = record.path.display();
+        let text = format!("the ticks of {names} have stopped: {record}");
+        let next_step = if record.is_directory {
+            format!("Run `zeta-bft resume --all`, which also ends every pause. To keep them, run `chmod 755 {path}`.")
+        } else {
+            format!("Run `zeta-bft resume {names}`. If it should be paused, run `zeta-bft pause {names}` instead.")
+        };
+        Problem {
+            key: Some(path.to_string()),
+            ..Problem::new(Cause::PauseUnreadable, Severity::Error, text, next_step)
+        }
+    };
+    personas.into_iter().map(problem).collect()
 }
 
 fn request_problem(name: &PersonaId, request: &HumanRequest) -> Problem {

@@ -12,7 +12,8 @@ use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_outages::BadSpells;
 use zeta_bft_settings::duration::human_duration;
 
-/// One warning for each subject that works while its page is open, unless its health is already `listed` as a problem.
+/// One warning for each subject that works while its page is open, or was paused during an outage, unless its health is
+/// already `listed` as a problem.
 pub(crate) fn problems(
     view: &QuorumView,
     open_pages: &BTreeMap<String, u64>,
@@ -21,27 +22,29 @@ pub(crate) fn problems(
     setup: &LocalSetup,
     now_ms: u64,
 ) -> Vec<Problem> {
-    let seems_healthy = |subject: &SubjectView| {
-        let mut own = listed.iter().filter(|problem| problem.subject.as_ref() == Some(&subject.name));
-        subject.assessment().health == Health::Ok && !own.any(|problem| problem.cause.is_health())
-    };
+    let problem = |subject: &SubjectView| {
+        let name = &subject.name;
+        let is_listed = |test: fn(Cause) -> bool| {
+            listed.iter().any(|problem| problem.subject.as_ref() == Some(name) && test(problem.cause))
+        };
+        let downtime = downtimes.get(name);
 
-    let mut problems = Vec::new();
-    for subject in &view.subjects {
-        if let Some(from_ms) = open_pages.get(&subject.name)
-            && seems_healthy(subject)
-        {
-            let ended = downtimes.get(&subject.name).and_then(|downtime| downtime.ended_since(*from_ms));
-            let is_pause =
-                |problem: &Problem| problem.cause == Cause::Paused && problem.subject.as_ref() == Some(&subject.name);
-            problems.push(if listed.iter().any(is_pause) {
-                untested_problem(&subject.name)
-            } else {
-                recovering_problem(&subject.name, ended.map(|(spells, _)| spells), setup, now_ms)
-            });
+        match subject.assessment().health {
+            Health::Ok if !is_listed(Cause::is_health) => {
+                let from_ms = *open_pages.get(name)?;
+                let ended = downtime.and_then(|downtime| downtime.ended_since(from_ms));
+                Some(recovering_problem(name, ended.map(|(spells, _)| spells), setup, now_ms))
+            }
+            Health::Paused => {
+                let is_in_outage = downtime.is_some_and(|downtime| downtime.span.is_some());
+                let is_untested =
+                    open_pages.contains_key(name) || (is_in_outage && !is_listed(Cause::is_health_or_repair));
+                is_untested.then(|| untested_problem(name))
+            }
+            _ => None,
         }
-    }
-    problems
+    };
+    view.subjects.iter().filter_map(problem).collect()
 }
 
 /// A paused persona's wrapper runs, but no tick shows whether the fault is gone.

@@ -113,10 +113,10 @@ pub(super) fn pause_prospect(
             RepairProspect::from_repair_text(format!("{why}; systemd keeps restarting it"))
         }
         RetryOutlook::NoBudget(limit) => {
-            RepairProspect::from_repair_text(format!("repairs paused: {limit}")).with_step_after_cause(release_step)
+            RepairProspect::from_repair_text(format!("repairs halted: {limit}")).with_step_after_cause(release_step)
         }
         RetryOutlook::NeedsOperator => {
-            RepairProspect::from_repair_text(format!("repairs paused: {why}")).with_step_after_cause(release_step)
+            RepairProspect::from_repair_text(format!("repairs halted: {why}")).with_step_after_cause(release_step)
         }
         RetryOutlook::Retry(_)
             if context.subject.state != StateName::Held && context.assessment.health != Health::Ok =>

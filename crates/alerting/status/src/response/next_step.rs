@@ -45,7 +45,7 @@ fn choose_step(assessed: AssessedSituation<'_>, has_finding: bool) -> (Option<At
     if assessed.details.is_frozen && assessment.health == Health::Stopped {
         return (Some(Attention::IfUnintended), remedy::remedy_text(assessed));
     }
-    if assessment.health == Health::Unknown
+    if matches!(assessment.health, Health::Unknown | Health::Failing | Health::Blocked)
         && let Some(no_quorum) = assessed.find_problem(Cause::NoQuorum)
     {
         return copy_from(no_quorum);

@@ -43,7 +43,7 @@ impl ObservedOutage {
 
         // The agents may not have reported since a restart.
         let is_unknown = assessment.health == Health::Unknown && assessment.first_tick != Some(FirstTick::Failed);
-        let outage = if is_up || is_unknown || assessed.explanation().is_some() {
+        let outage = if is_up || is_unknown || assessment.health == Health::Paused || assessed.explanation().is_some() {
             raised.clone()
         } else {
             OutageHeadline {
@@ -98,31 +98,24 @@ impl<'a> AssessedSituation<'a> {
     }
 }
 
-/// How the subject appears in the problem list. `None` if it works, and has no repair.
+/// How the subject appears in the problem list. `None` if it works or is paused, and has no repair.
 pub(super) fn listed_kind_and_severity(
     situation: SubjectSituation<'_>,
     assessment: HealthAssessment,
 ) -> Option<(Cause, Severity)> {
-    let SubjectSituation { view, subject, prospect, .. } = situation;
+    let SubjectSituation { subject, prospect, .. } = situation;
     let is_repair_idle = wording::is_repair_idle(subject);
-    let is_explained = prospect.explanation.is_some();
 
     Some(match (assessment.health, assessment.first_tick) {
         (Health::Ok, _) if is_repair_idle && prospect.repair.is_some() => (Cause::Repair, Severity::Notice),
-        (Health::Ok, _) if is_repair_idle => return None,
+        // A pause has a notice of its own.
+        (Health::Ok | Health::Paused, _) if is_repair_idle => return None,
         (_, Some(FirstTick::Running)) if is_repair_idle => (Cause::Starting, Severity::Notice),
-        (Health::Ok, _) | (_, Some(FirstTick::Running)) => (Cause::Repair, Severity::Warning),
+        (Health::Ok | Health::Paused, _) | (_, Some(FirstTick::Running)) => (Cause::Repair, Severity::Warning),
         (_, Some(FirstTick::Failed)) => (Cause::NoGoodTick, Severity::Error),
         (Health::Blocked, _) if assessment.awaits_cli() => (Cause::NoGoodTick, Severity::Warning),
         (Health::Failing, _) => (Cause::Failing, Severity::Error),
         (Health::Blocked, _) => (Cause::Blocked, Severity::Warning),
-        // The agents report it as stopped or cannot vote, but the warden knows that it is down.
-        (Health::Stopped, _) if is_explained => (Cause::Failing, Severity::Error),
-        (Health::Unknown, _)
-            if is_explained && (view.vendors_live < view.threshold || subject.kind == KindName::Agent) =>
-        {
-            (Cause::Failing, Severity::Error)
-        }
         (Health::Stopped, _) if crate::site::is_declared_stopped(subject) => (Cause::Stopped, Severity::Notice),
         (Health::Stopped, _) => (Cause::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Cause::Unknown, Severity::Warning),

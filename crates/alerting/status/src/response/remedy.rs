@@ -43,7 +43,7 @@ pub(super) fn remedy_text(assessed: AssessedSituation<'_>) -> Option<String> {
         {
             format!("Run `zeta-bft explain {name}` to see what the agents have found.")
         }
-        (Health::Ok, _) => return None,
+        (Health::Ok | Health::Paused, _) => return None,
 
         // The persona has never had a good tick.
         (_, Some(Reason::TickNotStarted)) if assessment.first_tick.is_some() || assessment.awaits_cli() => {

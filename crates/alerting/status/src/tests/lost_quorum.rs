@@ -59,7 +59,7 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     assert_eq!(kinds(&overview), [Cause::NoQuorum, Cause::Failing, Cause::Agent, Cause::Agent]);
     assert!(overview.problems[0].text.ends_with("The health of lior, vera is unknown"), "{overview:?}");
     let otto = overview.health_or_repair_problem("otto").unwrap();
-    assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
+    assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: the process exited", Some(5000)));
 
     let topic = Topic { subject: Some("otto".into()), ..Topic::for_node(Cause::NoQuorum) };
     let severity = zeta_bft_causes::PageSeverity::Critical;

@@ -122,6 +122,7 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     assert_eq!(tracked(&tracker, &settling, now(), 1_080_000).headline.title, text);
 
     let down = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
+    tracker.facts.borrow_mut().0 = facts_with(NextAction::Nothing);
     assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [Cause::Failing]);
 }
 

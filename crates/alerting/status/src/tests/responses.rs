@@ -186,7 +186,9 @@ fn a_subject_whose_step_is_running_is_listed_with_its_fault() {
         view.subjects[1].class = Some(FaultClass::Crash);
         view.subjects[1].deadline = Some(now() + tracker::START_LIMIT + 30 * SECOND);
         let tracker = tracker();
-        set_facts(&tracker, facts_with(NextAction::Step));
+        let mut facts = facts_with(NextAction::Step);
+        facts.subjects[0].is_fault_past = true;
+        set_facts(&tracker, facts);
 
         let otto = after_start(&tracker, &view).problems.remove(0);
         assert_eq!(otto.text, "otto: it crashed, and is being repaired");

@@ -1,5 +1,5 @@
-//! Combines the agents' verdicts into a subject's health. The warden decides it here, and so does an agent for its own
-//! view. Every other reader only shows the result.
+//! Combines the agents' verdicts into the health that a quorum reports. The warden takes that as evidence for the health
+//! that it pages and shows, in [`super::warden::facts`]. An agent's unverified view shows it as it is.
 //!
 //! * Every vendor counts, also the subject's own, because any q vendors include a correct one.
 //! * A quorum that reports a fault wins over a quorum that reports none.
@@ -82,6 +82,8 @@ closed_set!(
         Blocked = "blocked",
         /// The operator stopped, masked, removed or froze (`systemctl freeze`) the unit.
         Stopped = "stopped",
+        /// The operator has paused the persona's ticks, and its wrapper runs.
+        Paused = "paused",
         /// Too few vendors agree to form a quorum, or the persona has had no successful tick yet.
         #[default]
         Unknown = "unknown",
@@ -114,9 +116,9 @@ closed_set!(
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthAssessment {
     pub health: Health,
-    /// The cause, if a quorum of vendors names the same one.
+    /// The cause, if a quorum of vendors names the same one, or the service manager shows it.
     pub reason: Option<Reason>,
-    /// The number of vendors that report this health.
+    /// The number of vendors that report this health. It is 0 if the warden has it from another source.
     pub vendors: usize,
     /// Set if health is unknown only because the persona has had no successful tick since its wrapper started.
     pub first_tick: Option<FirstTick>,
@@ -171,7 +173,8 @@ impl HealthAssessment {
 
     /// Whether the subject is known not to work.
     pub fn is_down(self) -> bool {
-        !matches!(self.health, Health::Ok | Health::Unknown) || self.first_tick == Some(FirstTick::Failed)
+        matches!(self.health, Health::Failing | Health::Blocked | Health::Stopped)
+            || self.first_tick == Some(FirstTick::Failed)
     }
 
     /// Whether the subject is a persona whose CLI is not installed yet: it has never worked, or npm is still running.

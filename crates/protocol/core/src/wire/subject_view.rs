@@ -58,6 +58,7 @@ impl HealthAssessment {
     pub fn has_exited(self, subject: &SubjectView) -> bool {
         matches!(self.health, Health::Failing | Health::Blocked)
             && subject.pid.is_none()
+            && self.reason != Some(Reason::NotFound)
             && !self.is_from_probe(subject)
     }
 }

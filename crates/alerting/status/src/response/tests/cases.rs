@@ -246,7 +246,12 @@ fn without_repair() -> Vec<(&'static str, Example)> {
             Example::failing("shop", Operator, Reason::NotFound)
                 .next(StateName::Operator, none(RepairObstacle::UnitNotFound)),
         ),
-        ("A step's job hangs", Example::failing("shop", Unknown, Reason::JobPending).next(Acting, none(step_hangs))),
+        (
+            "A step's job hangs",
+            Example::failing("shop", Unknown, Reason::JobPending)
+                .next(Acting, none(step_hangs))
+                .with(|it| it.facts.is_fault_past = true),
+        ),
         ("The host is in doubt", hung().next(Frozen, none(RepairObstacle::Freeze))),
     ]
 }
@@ -390,7 +395,10 @@ fn of_committee() -> Vec<(&'static str, Example)> {
         it.view.vendors_live = 1;
         it.status.margin = -1;
     };
-    let disputed = |it: &mut Example| it.status.verdicts[0].1 = Example::working("otto").status.verdicts.remove(0).1;
+    let disputed = |it: &mut Example| {
+        it.status.verdicts[0].1 = Example::working("otto").status.verdicts.remove(0).1;
+        it.facts.is_fault_past = true;
+    };
     let silent = |it: &mut Example| {
         it.view.personas[1].live = false;
         it.view.personas[1].heartbeat_at = Some(now() - Duration::from_mins(1));

@@ -56,6 +56,7 @@ impl Example {
             kind: policy.subjects[&subject(name)].kind.clone(),
             health: SubjectHealth::Works,
             is_held: false,
+            is_paused: false,
             outage: None,
             recovery_count: 0,
             fault: None,
@@ -177,7 +178,7 @@ impl Example {
         tracker.set_surveyed_problems(self.others.clone());
 
         let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
-        let view = zeta_bft_core::fixture::assessed(&view, &self.policy);
+        let view = zeta_bft_core::fixture::shown(&view, &self.policy, facts);
         let at = ViewContext {
             roster: &roster(),
             policy: &self.policy,

@@ -139,13 +139,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Whether the operator of this node has suspended the subject's repairs and pages. A pause counts as a hold,
     /// except while the wrapper itself has crashed or hangs, or its repair for that is judged.
     pub(crate) fn is_held_locally(&self, subject: &SubjectRecord<P>) -> bool {
-        let has_sound_wrapper = || {
-            self.unit_reading(subject) == Some(UnitReading::Running)
-                && !self.is_crash_looping(subject)
-                && !self.quorum_reports_down(subject, FaultClass::Hang)
-                && !matches!(subject.state.class(), Some(FaultClass::Crash | FaultClass::Hang))
-        };
-        self.local_hold_on(&subject.name).is_some() || (subject.is_paused && has_sound_wrapper())
+        self.local_hold_on(&subject.name).is_some() || (subject.is_paused && self.has_sound_wrapper(subject))
+    }
+
+    /// Whether the subject runs, and neither a crash nor a hang of it is reported or being repaired.
+    pub(crate) fn has_sound_wrapper(&self, subject: &SubjectRecord<P>) -> bool {
+        self.unit_reading(subject) == Some(UnitReading::Running)
+            && !self.is_crash_looping(subject)
+            && !self.quorum_reports_down(subject, FaultClass::Hang)
+            && !matches!(subject.state.class(), Some(FaultClass::Crash | FaultClass::Hang))
+    }
+
+    pub(crate) const fn is_paused(&self, subject: &SubjectRecord<P>) -> bool {
+        subject.is_paused
     }
 
     /// Records which personas root has paused.

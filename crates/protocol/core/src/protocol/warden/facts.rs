@@ -4,6 +4,7 @@
 //! depends on this module, and nothing here has a time limit for a page.
 //!
 //! * [`health`] computes each subject's [`SubjectHealth`] once in each step, and when its [`Outage`] began.
+//! * [`shown`] projects that onto the health that readers show.
 //! * [`next`] says what will happen to the subject, and [`plan`] which repair of k3s comes later.
 //! * [`setbacks`] keeps what has gone wrong during its repair.
 //! * [`runs`] keeps how its unit's runs have ended, and [`excuse`] since when it reloads or has a job queued.
@@ -16,6 +17,7 @@ mod node;
 mod plan;
 mod runs;
 mod setbacks;
+mod shown;
 
 pub use super::fault::Fault;
 pub use super::gate::FleetFacts;
@@ -24,6 +26,7 @@ pub use super::retries::RetryOutlook;
 pub use excuse::ExcusedWait;
 pub use plan::{PlannedRepair, RestartBlocker};
 pub use runs::RunHistory;
+pub use shown::HealthEvidence;
 
 use crate::protocol::cpu::SilenceExcuse;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
@@ -87,6 +90,10 @@ pub struct SubjectFacts {
     pub health: SubjectHealth,
     /// Whether the operator of this node holds it. A fleet hold is unsigned, so it is only an [`RepairObstacle`].
     pub is_held: bool,
+    /// Whether it is a paused persona whose wrapper is seen to run. It then also counts as held, except while a repair
+    /// of its wrapper is judged.
+    #[serde(default)]
+    pub is_paused: bool,
     /// The current outage. `None` while the subject is shown to work, is stopped or is held.
     pub outage: Option<Outage>,
     /// How often it has recovered from a fault, since the warden started.

@@ -233,7 +233,7 @@ fn describe_release_effects(release: &ReleaseProof, ended: Option<&Hold>, resume
     let mut effects = Vec::new();
     if !resumed.is_empty() {
         let names = Vec::from_iter(resumed.iter().map(SubjectName::as_str)).join(", ");
-        effects.push(format!("The paused repairs of {names} resume"));
+        effects.push(format!("The halted repairs of {names} resume"));
     }
     if release.subject().is_none() {
         effects.push("The daily limits are reset".to_owned());

@@ -19,6 +19,7 @@ mod restraints;
 mod retries;
 mod rollback;
 mod settling;
+mod shown;
 mod votes;
 
 use super::facts::{NextAction, RepairObstacle, Restraint, RetryOutlook, SubjectFacts};

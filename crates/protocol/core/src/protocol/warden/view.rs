@@ -1,11 +1,12 @@
 //! Builds the warden's status view.
 
+use super::facts::HealthEvidence;
 use super::retries::RetryOutlook;
 use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::ReportedVerdict;
 use crate::protocol::evidence::{EvidenceStrength, FaultClass, Reason, UnitReading};
-use crate::protocol::health::{Health, HealthAssessment};
+use crate::protocol::health::HealthAssessment;
 use crate::protocol::kernel::AgentRecord;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::statement::{Session, StateName};
@@ -143,26 +144,13 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// The subject's health as it is shown: what a quorum reports, corrected by how its unit was stopped or frozen. Only
-    /// the warden remembers who stopped a unit. An agent that has restarted since can only guess.
-    fn assess_health(&self, subject: &Subject) -> HealthAssessment {
-        let reported = HealthAssessment::tally(&self.health_reports(subject), self.kernel.roster().q());
-        let Some(UnitReading::Operator(reason)) = self.kernel.unit_reading(subject) else { return reported };
-        if reason == Reason::FrozenUnit {
-            return reported.with_frozen_unit();
-        }
-
-        let health = match (reported.health, reason) {
-            _ if subject.unit.is_some_and(|unit| unit.main_pid.is_some()) => return reported,
-            (Health::Failing | Health::Blocked, Reason::Stopped) => Health::Stopped,
-            (Health::Stopped, Reason::Exited) => Health::Failing,
-            (Health::Stopped, Reason::Dependency) => Health::Blocked,
-            // systemd forgets the invocation of a disabled or masked unit, so the agents' verdicts may be about an
-            // invocation that the warden never saw.
-            (Health::Unknown, Reason::Disabled | Reason::Masked) => Health::Stopped,
-            _ => return reported,
-        };
-        HealthAssessment { health, reason: Some(reason), ..reported }
+    fn shown_health(&self, subject: &Subject) -> HealthAssessment {
+        self.subject_facts(subject, &BTreeMap::new()).shown_health(HealthEvidence {
+            reported: HealthAssessment::tally(&self.health_reports(subject), self.kernel.roster().q()),
+            unit: self.kernel.unit_reading(subject),
+            has_process: subject.unit.is_some_and(|unit| unit.main_pid.is_some()),
+            is_crash_looping: self.kernel.is_crash_looping(subject),
+        })
     }
 
     /// A snapshot of one subject. Its `margin` is how many of the `live_vendors` could stop voting without losing the
@@ -179,7 +167,7 @@ impl<C: StatementCodec> Warden<C> {
 
         SubjectStatus {
             subject: subject.name.clone(),
-            health: self.assess_health(subject),
+            health: self.shown_health(subject),
             state: self.displayed_state(subject),
             held_by: self.displayed_held_by(subject),
             reason: self.displayed_reason(subject).as_str(),

@@ -42,7 +42,11 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Collects the facts to publish about one subject.
-    fn subject_facts(&self, subject: &Subject, forecasts: &BTreeMap<SubjectName, RestartForecast>) -> SubjectFacts {
+    pub(in super::super) fn subject_facts(
+        &self,
+        subject: &Subject,
+        forecasts: &BTreeMap<SubjectName, RestartForecast>,
+    ) -> SubjectFacts {
         let tracked = &subject.proposer.tracked;
         let name = &subject.name;
         let is_in_incident = subject.proposer.downtime.down_since.is_some();
@@ -55,6 +59,7 @@ impl<C: StatementCodec> Warden<C> {
             kind: subject.policy.kind.clone(),
             health: tracked.health,
             is_held: self.kernel.is_held_locally(subject),
+            is_paused: self.is_seen_paused(subject),
             outage: self.published_outage(subject).map(|outage| self.backdated_outage(outage, forecast)),
             recovery_count: tracked.recovery_count,
             fault: fault.filter(|_| !matches!(tracked.health, SubjectHealth::Stopped { .. })),
@@ -75,6 +80,13 @@ impl<C: StatementCodec> Warden<C> {
             needs_runbook: self.needs_preventive_runbook(name),
             vote: self.vote_status(subject),
         }
+    }
+
+    /// Whether the operator has paused the persona, and its wrapper is not known or suspected to have failed.
+    fn is_seen_paused(&self, subject: &Subject) -> bool {
+        let health = subject.proposer.tracked.health;
+        let is_seen_sound = self.kernel.has_sound_wrapper(subject) && self.blindness().is_none();
+        self.kernel.is_paused(subject) && (health.is_up() || is_seen_sound)
     }
 
     /// systemd's own restarts of the unit during its outage, if any has run or is due. Always `None` for k3s, whose
