@@ -100,7 +100,7 @@ impl Alerter {
         notices
     }
 
-    /// Whether the open page on `topic` must wake nobody now: its subject is held or stopped, or its problem is not
+    /// Whether the open page on `topic` must not be sent now: its subject is held or stopped, or its problem is not
     /// seen. `None` until this alerter has had facts about it.
     pub fn is_silenced(&self, topic: &Topic) -> Option<bool> {
         self.groups.get(&GroupKey::for_topic(topic))?.is_silenced

@@ -158,15 +158,15 @@ fn identify_task(job: &TickJob) -> PersonaTask {
         Some(posts) if job.role == TickRole::Guest => posts.profiles.get(job.persona.as_str()),
         _ => None,
     };
-    let mut text = match guest_profile {
+    let text = match guest_profile {
         Some(profile) => format!("{}\0{}", profile.permissions.as_str(), profile.prompt.as_deref().unwrap_or("")),
         None => job.wrapper.settings.command.join("\0"),
     };
-    // A shell that has worked in the same report with tools on must not seem to be lost.
-    if job.is_default_report {
-        text += "\0without tools";
+    PersonaTask {
+        digest: Digest::sha256(text.as_bytes()).to_string(),
+        is_report: text.contains(REPORT_PROMPT),
+        has_tools_off: job.is_default_report,
     }
-    PersonaTask { digest: Digest::sha256(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
 }
 
 /// Whether the tick's error line matches a configured pattern that has the tick's reason.

@@ -96,7 +96,7 @@ fn assess_tools(
 
     let is_shell_unusable = is_shell_broken || is_shell_refused || is_shell_turned_off;
 
-    if all.none_ran() || (needs_shell && is_shell_unusable) {
+    if !tick.task.has_tools_off && (all.none_ran() || (needs_shell && is_shell_unusable)) {
         ToolEvidence::CannotRun
     } else if all.any_ran() {
         ToolEvidence::Ran

@@ -30,6 +30,8 @@ pub struct PersonaTask {
     pub digest: String,
     /// Whether it only reports on the brief, and so needs no tools.
     pub is_report: bool,
+    /// Whether the wrapper turns the CLI's tools off, so that a call which cannot run shows no fault.
+    pub has_tools_off: bool,
 }
 
 /// One run of the CLI. Its texts are masked.

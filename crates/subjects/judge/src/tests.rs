@@ -71,7 +71,7 @@ impl Wrapper {
         let cli = CliHistory { installed: "0".into(), ..CliHistory::default() };
         Self {
             history: JudgeHistory { cli: Some(cli), ..JudgeHistory::default() },
-            task: PersonaTask { digest: "work".into(), is_report: false },
+            task: PersonaTask { digest: "work".into(), ..PersonaTask::default() },
             settings: CliSettingsState::default(),
             saved: "0".into(),
             updates: 0,
@@ -267,6 +267,15 @@ fn a_persona_that_only_reports_needs_no_calls() {
 
     let shown = wrapper.play(&[CallWorks, Denied, Denied, Denied, NoCall, NoCall, NoCall]);
     assert_eq!(shown, [Good, Good, Good, Blocked, Blocked, Blocked, Good]);
+}
+
+#[test]
+fn tools_that_the_wrapper_has_turned_off_are_not_lost() {
+    let mut wrapper = Wrapper::new();
+    assert_eq!(wrapper.play(&[CallWorks]), [Good]);
+
+    wrapper.task.has_tools_off = true;
+    assert_eq!(wrapper.play(&[Denied; 4]), [Good; 4]);
 }
 
 #[test]
