@@ -131,7 +131,7 @@ fn a_persona_that_was_paused_during_a_paged_outage_is_not_said_to_work() {
         node.starts("otto") > 1 && node.quorum().subject("otto")["health"] == "paused"
     });
     node.wait_until(PATIENCE, "its last tick", || node.quorum().subject("otto")["last_tick"] == "quota");
-    assert!(status().contains("Its last tick failed: quota"), "{}", status());
+    node.wait_until(PATIENCE, "the notice has it", || status().contains("Its last tick failed: quota"));
     assert_eq!(node.quorum().code, 1);
 }
 
@@ -144,7 +144,7 @@ fn a_pause_is_a_health_of_its_own_that_sends_no_page_and_changes_no_exit_code() 
     node.wait_until(PATIENCE, "its last tick", || node.quorum().subject("otto")["last_tick"] == "tick_ok");
     assert_eq!(node.quorum().subject("otto")["health"], "paused");
     assert!(node.ask(&["status"]).contains("3 of 6 subjects ok, 3 paused"));
-    assert!(node.ask(&["quorum"]).contains("Its last tick succeeded"));
+    node.wait_until(PATIENCE, "the notice has it", || node.ask(&["quorum"]).contains("Its last tick succeeded"));
 
     let gauge = |health| node.metric("zeta_bft_subject_health", &["subject=\"otto\"", health]);
     node.wait_until(PATIENCE, "the metric", || gauge("health=\"paused\"") > gauge("health=\"ok\""));

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use zeta_bft_alerter::{DiskDependencies, Topic};
 use zeta_bft_causes::{Cause, MAX_DISAGREEMENT};
-use zeta_bft_core::protocol::evidence::DownCause;
+use zeta_bft_core::protocol::evidence::{DownCause, Reason};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::{Timestamp, millis};
@@ -117,6 +117,11 @@ impl ProblemTracker {
         let mut state = self.lock_state();
         state.log.set_open_pages(&pager.open, now_ms);
         state.pager = pager;
+    }
+
+    /// The reason with which a paused persona's last finished tick has ended.
+    pub fn last_tick_reason(&self, persona: &str) -> Option<Reason> {
+        self.lock_state().last_ticks.get(persona).map(|tick| tick.reason)
     }
 
     pub fn undelivered(&self) -> UndeliveredPages {

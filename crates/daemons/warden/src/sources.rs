@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_host::clock;
-use zeta_bft_published::activity::{FinishedTick, read_all as read_activity};
+use zeta_bft_published::activity::read_all as read_activity;
 use zeta_bft_published::pause::read_pauses;
 use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{self, SurveyedNode, activity, disk, executor, journal};
@@ -46,8 +46,8 @@ pub(super) struct SourceParts {
 pub(super) fn all_sources(parts: SourceParts) -> Vec<Source> {
     let SourceParts { settings, roster, tracker, metrics, pager, to_core, journal_file, is_executor_failing } = parts;
     let mut sources = vec![
-        pauses(to_core.clone()),
-        pause_notices(tracker.clone()),
+        pauses(to_core.clone(), tracker.clone()),
+        last_ticks(tracker.clone()),
         executor(to_core, is_executor_failing),
         agents_warnings(roster, tracker.clone()),
         Source::new("the pager", move |node| Vec::from_iter(pager.absence_problem(&node.paths))),
@@ -74,7 +74,7 @@ pub(super) fn all_sources(parts: SourceParts) -> Vec<Source> {
     sources
 }
 
-fn pauses(to_core: mpsc::UnboundedSender<WardenInput>) -> Source {
+fn pauses(to_core: mpsc::UnboundedSender<WardenInput>, tracker: ProblemTracker) -> Source {
     let last_paused = Mutex::new(BTreeSet::new());
     Source::new("the pauses", move |node| {
         let pauses = read_pauses(&node.paths, activity::members(&node.policy).cloned());
@@ -85,13 +85,17 @@ fn pauses(to_core: mpsc::UnboundedSender<WardenInput>) -> Source {
             last_paused.clone_from(&paused);
             let _ = to_core.send(WardenInput::PausesRead(paused));
         }
-        activity::unreadable_pause_problems(&pauses)
+
+        let notices = pauses.iter().filter_map(|(name, pause)| {
+            Some(activity::pause_notice(name, pause.as_ref().ok()?, tracker.last_tick_reason(name.as_str())))
+        });
+        notices.chain(activity::unreadable_pause_problems(&pauses)).collect()
     })
 }
 
-/// Lists each pause with its persona's last tick. That is in a wrapper's file, for which the core must not wait.
-fn pause_notices(tracker: ProblemTracker) -> Source {
-    Source::new("the paused personas", move |node| {
+/// Reads each paused persona's last tick. That is in a wrapper's file, for which a pause must not wait.
+fn last_ticks(tracker: ProblemTracker) -> Source {
+    Source::new("the paused personas' last ticks", move |node| {
         let members = || activity::members(&node.policy);
         let pauses = read_pauses(&node.paths, members().cloned());
 
@@ -102,13 +106,8 @@ fn pause_notices(tracker: ProblemTracker) -> Source {
             last_ticks.extend(pauses.keys().filter_map(last_tick));
         }
 
-        let notices = pauses.iter().filter_map(|(name, pause)| {
-            let last_tick = last_ticks.get(name.as_str()).map(|tick: &FinishedTick| tick.reason);
-            Some(activity::pause_notice(name, pause.as_ref().ok()?, last_tick))
-        });
-        let notices = notices.collect();
         tracker.set_last_ticks(last_ticks);
-        notices
+        Vec::new()
     })
 }
 

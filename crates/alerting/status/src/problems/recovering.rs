@@ -39,7 +39,8 @@ pub(crate) fn problems(
                 let is_in_outage = downtime.is_some_and(|downtime| downtime.span.is_some());
                 let is_untested =
                     open_pages.contains_key(name) || (is_in_outage && !is_listed(Cause::is_health_or_repair));
-                is_untested.then(|| untested_problem(name))
+                let logged_ms = downtime.and_then(|downtime| downtime.span).map(|span| span.start_ms());
+                is_untested.then(|| untested_problem(name).with_start(open_pages.get(name).copied().or(logged_ms)))
             }
             _ => None,
         }
