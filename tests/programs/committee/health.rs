@@ -84,10 +84,11 @@ fn failing_ticks_page_with_their_masked_error_and_a_later_crash_is_still_repaire
     assert!(lior["subject"]["health"] == "failing" && lior["subject"]["held_by"] == "ladder", "{lior}");
 
     let briefs = || std::fs::read_to_string(node.file("prompts")).unwrap_or_default();
-    node.wait_until(PATIENCE, "a brief has the step's output", || briefs().contains("step failed: token="));
+    node.wait_until(PATIENCE, "a brief has the step", || briefs().contains(" run: failed [hidden"));
+    assert!(!briefs().contains("step failed") && !briefs().contains("hunter2"), "{}", briefs());
     let status = stdout(&node, &["status"]);
     let history = stdout(&node, &["history", "--json"]);
-    for text in [page, status, briefs(), history, stdout(&node, &["explain", "lior"])] {
+    for text in [page, status, history, stdout(&node, &["explain", "lior"])] {
         assert!(text.contains("mysql -p[masked]") && !text.contains("hunter2"), "{text}");
     }
 

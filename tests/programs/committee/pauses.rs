@@ -124,11 +124,13 @@ fn a_persona_that_was_paused_during_a_paged_outage_is_not_said_to_work() {
     node.wait_until(PATIENCE, "a page", || count(&node, "pages") > 0);
 
     node.ask(&["pause", "otto"]);
-    kill(node.pid("otto"), Signal::KILL);
+    let killed = node.pid("otto");
+    kill(killed, Signal::KILL);
     let status = || String::from_utf8(node.run(&["status"]).stdout).unwrap();
     node.wait_until(PATIENCE, "a warning", || status().contains("otto is not known to work"));
     node.wait_until(PATIENCE, "a new wrapper", || {
-        node.starts("otto") > 1 && node.quorum().subject("otto")["health"] == "paused"
+        let otto = node.quorum().subject("otto").clone();
+        otto["pid"].is_u64() && otto["pid"] != killed && otto["health"] == "paused"
     });
     node.wait_until(PATIENCE, "its last tick", || node.quorum().subject("otto")["last_tick"] == "quota");
     node.wait_until(PATIENCE, "the notice has it", || status().contains("Its last tick failed: quota"));
