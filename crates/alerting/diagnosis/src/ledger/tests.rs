@@ -333,7 +333,7 @@ fn other_users_get_neither_an_answer_nor_a_clis_error() {
         let mut world = World::new();
         world.page("failing", "k3s");
         world.serve(1, &reply);
-        for replacement in world.asked() {
+        while let Some(replacement) = world.asked().pop() {
             world.report(&replacement, InquiryProgress::Replied(reply.clone()));
         }
 
