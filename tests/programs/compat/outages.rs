@@ -47,7 +47,9 @@ fn assert_outage_is_kept(release: Release) {
     let start = format!("firing ladder_spent {}", started.strftime("%FT%T"));
     // The advice after this sentence is chosen at delivery, and depends on whether lior's first tick has ended by then.
     let repair = notice.fields[0].text.split(". ").next().unwrap();
-    let is_the_page = |page: &str| page.starts_with(&start) && page.contains(repair);
+    // A page that is worded at delivery calls a spent ladder halted.
+    let has_repair = |page: &str| page.replace("repairs halted", "repairs paused").contains(repair);
+    let is_the_page = |page: &str| page.starts_with(&start) && has_repair(page);
     node.wait_for(&start, |_| node.read("pages").lines().any(is_the_page));
 
     // The posts write their whole state for each tick.

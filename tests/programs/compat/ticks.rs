@@ -27,7 +27,9 @@ fn the_released_tick_log_is_read_whole_and_listed_as_its_release_listed_it() {
     assert_eq!((ticks[0].tool_calls, details[0].calls.len()), (Some(2), 2));
 
     let today = json_lines(&node.stdout("ticks otto --json --since 2027-01-01")).into();
-    let listed = json_lines(&V0_10.read("files/ticks.json")).into();
+    let mut listed: serde_json::Value = json_lines(&V0_10.read("files/ticks.json")).into();
+    // This comes from the node's limits, and not from the log.
+    listed[0]["totals"][0].as_object_mut().unwrap().remove("today");
     assert!(contains(&today, &listed), "released: {listed}\nnow: {today}");
 }
 

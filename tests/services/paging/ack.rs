@@ -69,7 +69,8 @@ fn a_restart_of_up_keeps_the_outage_and_its_acknowledgement_on_a_node_without_a_
     let mut node = configure("a", "act", "[policy]\npage_interval = '3s'\n");
     // After the restart, the wrapper runs for a while before its first tick fails.
     let config = node.read("etc/node.toml").replace("test ! -s", "sleep 3; test ! -s");
-    let lines: Vec<_> = config.lines().filter(|line| !line.contains("ZETA_BFT_PAGE_TEXT")).collect();
+    let lines: Vec<_> =
+        config.lines().filter(|line| *line != "[page]" && !line.contains("ZETA_BFT_PAGE_TEXT")).collect();
     write(&node, "etc/node.toml", &lines.join("\n"));
     node.start_committee();
 
