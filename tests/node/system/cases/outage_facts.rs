@@ -42,6 +42,7 @@ fn a_service_that_keeps_crashing_gets_each_step_and_has_one_outage_across_a_rebo
     let is_acknowledged = || node.sh("zeta-bft explain shop").out.contains("the page about shop is acknowledged");
 
     node.ask(&["touch", "/srv/broken"]);
+    node.await_lasting("step 3 runs", || node.ask(&["zeta-bft", "history", "shop"]).contains("step 3"));
     node.await_lasting("the ladder is spent", || node.state("shop") == "held");
     node.await_lasting("its page is open", || node.sh("zeta-bft ack shop").ok());
     let history = node.ask(&["zeta-bft", "history", "shop"]);
