@@ -64,7 +64,7 @@ fn overlapping_ticks_get_only_their_own_commits_in_any_worktree() {
     give_task(
         &node,
         "otto",
-        "git switch -q main; git switch -q - 2>/dev/null; git branch empty; git commit -qm O1 --allow-empty; git worktree add -q ../tree; git -C ../tree commit -qm O2 --allow-empty",
+        "git switch -q old; git switch -q - && git branch empty && git commit -qm O1 --allow-empty; git worktree add -q ../tree; git -C ../tree commit -qm O2 --allow-empty",
     );
     node.wait_until(PATIENCE, "otto's commits", || commit_subjects(&node, "otto").len() == 2);
     fs::write(node.file("ended"), "").unwrap();
@@ -72,6 +72,7 @@ fn overlapping_ticks_get_only_their_own_commits_in_any_worktree() {
     let explained =
         await_output(&node, &["explain", "otto"], "of lior and otto has 3 unpushed commits and 1 uncommitted file");
     assert_eq!(explained.matches("unpushed").count(), 1, "{explained}");
+    shell(&node.file("work"), "test $(git branch --show-current) = main; git reflog | grep -q 'commit: O1'");
     assert_eq!(
         (commit_subjects(&node, "lior"), commit_subjects(&node, "otto")),
         (vec!["L".into()], vec!["O1".into(), "O2".into()])
@@ -157,7 +158,7 @@ fn only_a_personas_own_commit_is_progress() {
     give_task(
         &node,
         "otto",
-        "git branch empty; env -u GIT_REFLOG_ACTION git commit -qm colleague --allow-empty; git pull -q",
+        "git branch empty; env -u GIT_TRACE2_EVENT git commit -qm colleague --allow-empty; git pull -q",
     );
     await_output(&node, &["status"], "otto is stalled");
 

@@ -1,4 +1,4 @@
-//! Follows the git checkout in which the ticks run. It asks git as the persona's user, and changes nothing.
+//! Follows the git checkout in which the ticks run. It asks git as the persona's user, and writes only a [`trace`].
 //!
 //! The checkout is read before and after each run of the model, and now and then while none runs. What a tick has left
 //! is the difference. Other wrappers may work in it at the same time, so the warden decides what is a problem.
@@ -7,6 +7,7 @@ mod commits;
 mod git;
 pub(crate) mod layout;
 mod snapshot;
+mod trace;
 
 use crate::job::TickJob;
 use crate::process::own_secrets;
@@ -14,7 +15,7 @@ use crate::{WrapperConfig, counts_file};
 use serde::{Deserialize, Serialize};
 use snapshot::CheckoutSnapshot;
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use zeta_bft_core::protocol::types::Timestamp;
@@ -51,8 +52,8 @@ struct CheckoutRecord {
     own_changed: BTreeSet<u64>,
     /// Whether a tick that may write has run since the checkout was read.
     has_unread_run: bool,
-    /// What the last tick's git commands have written into the reflog.
-    mark: String,
+    /// The file in which the running tick's git commands record themselves, or why there is none.
+    trace: Option<Result<PathBuf, String>>,
 }
 
 #[derive(Debug)]
@@ -61,6 +62,7 @@ pub(crate) struct CheckoutWatch {
     /// `None` while there is no checkout to read.
     record: Option<CheckoutRecord>,
     saved: Option<CheckoutRecord>,
+    common_dir: PathBuf,
     head: Option<String>,
     last_edit: Option<SystemTime>,
     read_at: Option<Timestamp>,
@@ -72,7 +74,8 @@ impl CheckoutWatch {
     pub(crate) fn open(wrapper: Arc<WrapperConfig>, failed_pushes: Option<FailedPushes>) -> Self {
         let mut record = if wrapper.settings.work.reads_checkout { stored_file(&wrapper).read().ok() } else { None };
         record.iter_mut().for_each(|record| record.report.running_since_ms = None);
-        Self { wrapper, record, saved: None, head: None, last_edit: None, read_at: None, failed_pushes }
+        let common_dir = PathBuf::new();
+        Self { wrapper, record, saved: None, common_dir, head: None, last_edit: None, read_at: None, failed_pushes }
     }
 
     /// The state at the last read. `None` if that has failed, or there is no checkout.
@@ -81,16 +84,20 @@ impl CheckoutWatch {
         report.error.is_none().then_some(&report.state)
     }
 
-    /// Reads the checkout before a run, and has git mark what the run does. `None` if the job is stopped first.
+    /// Reads the checkout before a run, and has git trace what the run does. `None` if the job is stopped first.
     pub(crate) async fn begin_run(&mut self, job: &mut TickJob) -> Option<()> {
         job.unless_stopped(self.read()).await?;
         if let Some(record) = &mut self.record {
             record.report.running_since_ms = Some(clock::unix_ms());
             record.has_unread_run = !job.is_default_report;
-            // The mark replaces git's record of the previous branch. Without these first words, `git switch -` would find
-            // an older record, and go to the wrong branch. With them, it fails.
-            record.mark = format!("checkout: moving from ? to ? [zeta-bft {} {:x}]", job.persona, clock::unix_ms());
-            job.env.push(("GIT_REFLOG_ACTION".to_owned(), record.mark.clone().into()));
+
+            // Even a CLI's sandbox must let git write there, if the tick may commit.
+            let path = self.common_dir.join(format!("zeta-bft-{}.trace", job.persona));
+            let trace = job.unless_stopped(reset_trace(path)).await?;
+            if let Ok(path) = &trace {
+                job.env.push((trace::VARIABLE.to_owned(), path.into()));
+            }
+            record.trace = Some(trace);
         }
         self.save().await;
         Some(())
@@ -98,12 +105,12 @@ impl CheckoutWatch {
 
     /// Reads what a run has left, and finds its commits.
     pub(crate) async fn end_run(&mut self, job: &TickJob, transcript: &Transcript) -> TickCommits {
-        let is_marked = self.record.as_ref().is_some_and(|record| record.report.running_since_ms.is_some());
+        let is_traced = self.record.as_ref().is_some_and(|record| record.report.running_since_ms.is_some());
         let before = (self.head.clone(), self.last_edit, self.state().cloned());
         // If the wrapper stops now, the next one reads it.
         job.unless_stopped(self.read()).await;
 
-        let commits = if !is_marked {
+        let commits = if !is_traced {
             Err("`working_dir` is in no git checkout".to_owned())
         } else if let Some(commits) = job.unless_stopped(self.last_commits()).await {
             commits
@@ -112,7 +119,11 @@ impl CheckoutWatch {
         };
         let has_worked = before != (self.head.clone(), self.last_edit, self.state().cloned());
 
-        if let Some(CheckoutRecord { report, .. }) = &mut self.record {
+        if let Some(CheckoutRecord { report, trace, .. }) = &mut self.record {
+            if let Some(Ok(path)) = trace.take() {
+                // It is emptied and not removed, or a process that the run has left would create it with another mode.
+                job.unless_stopped(reset_trace(path)).await;
+            }
             report.running_since_ms = None;
             report.activity = if has_worked { CheckoutActivity::Working } else { CheckoutActivity::Idle };
             if let Some(output) = transcript.last_push_output().filter(|_| report.state.unpushed > 0) {
@@ -125,10 +136,8 @@ impl CheckoutWatch {
 
     /// The commits of the last run, even if an earlier wrapper has begun it.
     pub(crate) async fn last_commits(&self) -> TickCommits {
-        match self.record.as_ref().filter(|record| !record.mark.is_empty()) {
-            Some(record) => commits::find_marked(Path::new(&record.report.path), &record.mark).await,
-            None => Ok(Vec::new()),
-        }
+        let Some(CheckoutRecord { report, trace: Some(trace), .. }) = &self.record else { return Ok(Vec::new()) };
+        commits::find_traced(Path::new(&report.path), &trace.clone()?).await
     }
 
     /// Records that no model runs, and reads the checkout if that is due.
@@ -159,6 +168,7 @@ impl CheckoutWatch {
         let Some(dir) = settings.working_dir.as_deref().filter(|_| settings.work.reads_checkout) else { return };
         self.read_at = Some(clock::now());
         let Some(layout) = layout::find(dir).await else { return self.record = None };
+        self.common_dir.clone_from(&layout.common_dir);
 
         let pushed_before = self.record.as_ref().and_then(|record| record.pushed_head.as_deref());
         let snapshot = snapshot::read(&layout, pushed_before).await;
@@ -237,6 +247,10 @@ impl CheckoutRecord {
         self.oldest_unpushed = oldest_unpushed;
         self.pushed_head = pushed_head.or_else(|| self.pushed_head.take());
     }
+}
+
+async fn reset_trace(path: PathBuf) -> Result<PathBuf, String> {
+    tokio::task::spawn_blocking(move || trace::reset(&path).map(|()| path)).await.map_err(|error| error.to_string())?
 }
 
 /// The last lines of a push's output, without git's hints.
