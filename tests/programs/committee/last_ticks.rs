@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::Value;
+use std::fs;
 use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
 use testkit::process::kill;
 
@@ -85,28 +86,28 @@ fn a_request_for_a_person_pages_once_and_its_answer_reaches_one_tick() {
     for tables in ["", "[posts]\n"] {
         let directory = TestDir::new();
         let answer = directory.file("answer");
-        std::fs::write(&answer, r"I stopped.\nNEEDS HUMAN: keep A or B? K3S_TOKEN=s3cret").unwrap();
+        fs::write(&answer, r"I stopped.\nNEEDS HUMAN: keep A or B? K3S_TOKEN=s3cret").unwrap();
         let cli = format!(r#"printf '{{"type":"result","subtype":"success","result":"%s"}}\n' "$(cat {answer})""#);
         let heard = directory.file("heard");
         let cli = format!(r#"[ -z "$ZETA_BFT_MESSAGE" ] || echo "$ZETA_BFT_MESSAGE" >>{heard}; {cli}"#);
         let config = Config::default().persona("otto", tick(&cli, "200ms")).paging(&directory.file("pages"));
         let node = directory.up_unchecked(&config.with("command_digest = true\n").with(tables), &["--verbose"]);
-        let pages = || std::fs::read_to_string(node.file("pages")).unwrap_or_default();
+        let pages = || fs::read_to_string(node.file("pages")).unwrap_or_default();
 
         node.wait_until(PATIENCE, "a page", || pages().contains("otto asks for a person"));
         assert!(pages().contains("keep A or B? K3S_TOKEN=[masked]"), "{}", pages());
         assert!(!node.get("agent-lior", "/status.json").contains("keep A"));
 
-        std::fs::write(&answer, "NEEDS HUMAN: and C?").unwrap();
+        fs::write(&answer, "NEEDS HUMAN: and C?").unwrap();
         node.wait_until(PATIENCE, "it joins", || node.run(&["status"]).stdout.windows(6).any(|it| it == b"1 more"));
         assert!(!pages().contains("and C?"), "{}", pages());
 
-        std::fs::write(&answer, "A line with NEEDS HUMAN: in its middle.").unwrap();
+        fs::write(&answer, "A line with NEEDS HUMAN: in its middle.").unwrap();
         node.ask(&["tick", "otto", "--say", "keep A"]);
         node.ask(&["test-page", "--digest"]);
         assert!(pages().contains("otto asked: \"and C?\""), "{}", pages());
         node.wait_until(PATIENCE * 2, "the requests end", || node.quorum().code == 0);
-        assert_eq!(std::fs::read_to_string(&heard).unwrap(), "A message from your operator:\nkeep A\n");
+        assert_eq!(fs::read_to_string(&heard).unwrap(), "A message from your operator:\nkeep A\n");
         node.wait_healthy();
         assert_eq!((node.starts("otto"), node.receipts().len()), (1, 0));
     }
@@ -117,17 +118,39 @@ fn old_git_locks_are_removed_once_in_a_boot() {
     let directory = TestDir::new();
     let lock = directory.file("work/.git/index.lock");
     let leave_lock = || {
-        std::fs::File::create(&lock).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::File::create(&lock).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     };
-    std::fs::create_dir_all(directory.file("work/.git")).unwrap();
+    fs::create_dir_all(directory.file("work/.git")).unwrap();
     leave_lock();
     let otto = format!("{}\nworking_dir = '{}'\n", tick(CLI, "1h"), directory.file("work"));
     let node = directory.up(&Config::default().persona("otto", otto), &[]);
     await_ticks(&node, "otto", 1);
-    assert!(!std::fs::exists(&lock).unwrap(), "{}", node.log());
+    assert!(!fs::exists(&lock).unwrap(), "{}", node.log());
 
     leave_lock();
     kill(node.pid("otto"), Signal::KILL);
     await_ticks(&node, "otto", 2);
-    assert!(std::fs::exists(&lock).unwrap());
+    assert!(fs::exists(&lock).unwrap());
+}
+
+#[test]
+fn the_operators_message_is_in_no_command_line() {
+    for harness in ["agy", "kiro"] {
+        let directory = TestDir::new();
+        let [program, arguments, input] = ["cli", "arguments", "input"].map(|name| directory.file(name));
+        let script = format!("#!/bin/sh\necho \"$@\" >>{arguments}; cat >>{input}; echo done\n");
+        fs::write(&program, script).unwrap();
+        fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+
+        let otto = format!("harness = '{harness}'\nprogram = '{program}'\nprompt = 'Work.'\ntick_interval = '1h'\n");
+        let node = directory.up_unchecked(&Config::default().persona("otto", otto), &[]);
+        await_ticks(&node, "otto", 1);
+        node.ask(&["tick", "otto", "--say", "keep A"]);
+
+        let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
+        node.wait_until(PATIENCE, "the message", || {
+            read(&input).ends_with("Work.\n\nA message from your operator:\nkeep A")
+        });
+        assert!(!read(&arguments).contains("keep A"), "{harness}");
+    }
 }

@@ -151,13 +151,10 @@ impl CliAdapter {
         }
     }
 
-    /// Takes the prompt off the end of a preset's command line, which then reads it from standard input. `None` if this
-    /// CLI is not known to do so.
+    /// Takes the prompt off the end of a preset's command line, which then reads it from standard input.
+    ///
+    /// For agy and kiro, that is known only from google-antigravity/antigravity-cli#582 and kirodotdev/Kiro#10069.
     pub fn take_prompt(&self, argv: &mut Vec<String>) -> Option<String> {
-        if !self.question.is_without_tools {
-            return None;
-        }
-
         let last = argv.pop()?;
         let prompt = if self.prompt_flag.ends_with('=') {
             last.strip_prefix(self.prompt_flag).unwrap_or(&last).to_owned()

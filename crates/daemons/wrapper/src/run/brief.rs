@@ -65,10 +65,15 @@ pub(crate) async fn write(job: &TickJob, overview: Option<&NodeOverview>, is_fir
     Some(format!("You are the persona {persona}. Its state below dates from before this tick.\n{summary}{details}"))
 }
 
-/// Moves a prompt with a brief or with the operator's messages from `argv`, which every local user can read, to the standard input that is returned.
+/// Moves a prompt with a brief or with the operator's messages from `argv`, which every local user can read, to the
+/// standard input that is returned.
 pub(super) fn move_to_stdin(job: &TickJob, argv: &mut Vec<String>) -> Stdio {
-    let is_private = job.reporting.brief || !job.messages.is_empty();
-    let Some(cli) = job.harness.filter(|_| is_private && job.is_preset) else { return Stdio::null() };
+    let Some(cli) = job.harness.filter(|_| job.is_preset) else { return Stdio::null() };
+    // The other CLIs do not document that they read it, so no ordinary tick of theirs depends on that.
+    let hides_brief = job.reporting.brief && zeta_bft_harness::question::runs_without_tools(cli);
+    if !hides_brief && job.messages.is_empty() {
+        return Stdio::null();
+    }
     let Some(prompt) = cli.adapter().take_prompt(argv) else { return Stdio::null() };
 
     // Without its prompt the CLI fails, and so does the tick.
