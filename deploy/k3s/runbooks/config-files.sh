@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The variables are shared with roll-back-config.sh.
-# Functions for roll-back-config.sh: finds k3s's configuration files, and keeps a copy of them.
+# Finds k3s's configuration files, and keeps a copy of them for roll-back-config.sh.
 #
 # A missing file counts as one without settings. Where a function takes ROOT, '' selects the node's files and
 # $copies the kept ones.

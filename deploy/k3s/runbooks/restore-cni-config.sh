@@ -2,11 +2,16 @@
 # Restores the CNI configuration of k3s's own flannel from the copy that containerd keeps with each pod's network.
 # Any other file beside it, or an edit of k3s's configuration, may be the start of a change of plugin.
 
+# shellcheck source=/dev/null
+source "$entries/override.sh"
+# shellcheck source=/dev/null
+source "$entries/config-files.sh"
+
 directory=$data/agent/etc/cni/net.d
 name=10-flannel.conflist
 
 check() {
-    local started file newest=''
+    local started config file newest=''
     started=/run/systemd/units/invocation:$unit
     [[ ! -s $directory/$name ]] || does_not_apply "$name is there"
     [[ -L $started && -n $(find /run/flannel/subnet.env -newer "$started" 2>/dev/null) ]] ||
@@ -15,7 +20,8 @@ check() {
     for file in "$directory"/*; do
         [[ $file == */"$name" ]] || does_not_apply "$directory has ${file##*/}"
     done
-    [[ -z $(find /etc/rancher/k3s/config.yaml{,.d} "/etc/systemd/system/$unit"{,.d,.env} -cnewer "$started" 2>/dev/null) ]] ||
+    config=$(find_config)
+    [[ -z $(find "$config"{,.d} "$unit_file"{,.d,.env} -cnewer "$started" 2>/dev/null) ]] ||
         does_not_apply "k3s's configuration has changed since it started"
 
     for file in /var/lib/cni/results/cbr0-*; do
