@@ -23,6 +23,8 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickResult;
 
 const READ_LIMIT: Duration = Duration::from_secs(30);
+/// A list is printed in parts of this many ticks, so that its text is never in memory as a whole.
+const BATCH_TICKS: usize = 256;
 
 /// List what the personas did in each tick, or show one tick in full.
 ///
@@ -40,12 +42,6 @@ pub(super) struct Args {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct TickList {
-    ticks: Vec<ListedTick>,
-    totals: Vec<PersonaTotals>,
 }
 
 /// The sums of one persona's listed ticks. Tokens and cost are `None` if no tick reported them.
@@ -94,31 +90,57 @@ pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         complain!("note: {note}");
     }
 
-    let render = move || match &args.id {
-        Some(id) => render_tick(&readable[0], id, args.json),
-        None => render_list(&settings, &readable, &args),
-    };
-    let hint = "the host is too busy, or a persona's home is on a disk that hangs; a shorter --since reads less";
-    let timed_out = || Failure::new("reading the ticks timed out").hint(hint);
-    print(&read_in_time(READ_LIMIT, render).ok_or_else(timed_out)??)?;
+    let is_json = args.json;
+    if let Some(id) = args.id {
+        print(&read_or_time_out(move || render_tick(&readable[0], &id, is_json))?)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let since_ms = args.since.as_millisecond().try_into().unwrap_or(0);
+    let (ticks, totals) = read_or_time_out(move || read_list(&settings, &readable, since_ms))?;
+    if is_json {
+        print_json_list(&ticks, &totals)?;
+    } else {
+        text::print_list(&ticks, &totals, since_ms)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-fn render_list(settings: &Settings, readable: &[PersonaLogs], args: &Args) -> Result<String, Failure> {
-    let since_ms = args.since.as_millisecond().try_into().unwrap_or(0);
+fn read_or_time_out<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let hint = "the host is too busy, or a persona's home is on a disk that hangs; a shorter --since reads less";
+    read_in_time(READ_LIMIT, read).ok_or_else(|| Failure::new("reading the ticks timed out").hint(hint))?
+}
+
+fn read_list(
+    settings: &Settings,
+    readable: &[PersonaLogs],
+    since_ms: u64,
+) -> Result<(Vec<ListedTick>, Vec<PersonaTotals>), Failure> {
     let mut ticks = Vec::new();
     let mut totals = Vec::new();
     for logs in readable {
-        let own = logs.list(since_ms, usize::MAX)?;
+        let mut own = logs.list(since_ms, usize::MAX)?;
         totals.push(PersonaTotals::new(&logs.persona, &own, DayUse::read(settings, &logs.persona)));
+        // Copy the shorter list.
+        if own.len() > ticks.len() {
+            std::mem::swap(&mut own, &mut ticks);
+        }
         ticks.extend(own);
     }
-    ticks.sort_by_key(|tick| tick.logged.ended_ms);
+    ticks.sort_by_cached_key(|tick| tick.logged.ended_ms);
+    Ok((ticks, totals))
+}
 
-    if args.json {
-        return json_line(&TickList { ticks, totals });
+fn print_json_list(ticks: &[ListedTick], totals: &[PersonaTotals]) -> Result<(), Failure> {
+    print("{\"ticks\":[")?;
+    for (index, batch) in ticks.chunks(BATCH_TICKS).enumerate() {
+        let array = json_line(&batch)?;
+        let items = &array["[".len()..array.len() - "]\n".len()];
+        print(&format!("{}{items}", if index == 0 { "" } else { "," }))?;
     }
-    Ok(text::list(&ticks, &totals, since_ms))
+    print(&format!("],\"totals\":{}}}\n", json_line(&totals)?.trim_end()))
 }
 
 fn render_tick(logs: &PersonaLogs, id: &str, is_json: bool) -> Result<String, Failure> {

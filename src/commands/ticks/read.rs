@@ -71,7 +71,7 @@ impl PersonaLogs {
 
         // A tick that is dated in the future must not hide the latest ones.
         let now_ms = clock::unix_ms();
-        ticks.sort_by_key(|tick| (tick.logged.ended_ms <= now_ms, tick.logged.ended_ms));
+        ticks.sort_by_cached_key(|tick| (tick.logged.ended_ms <= now_ms, tick.logged.ended_ms));
         let mut next_ms = None;
         for tick in ticks.iter_mut().rev() {
             tick.skipped_until_ms = next_ms.filter(|_| tick.is_skipped());
@@ -83,7 +83,8 @@ impl PersonaLogs {
             TickResult::Ok | TickResult::Failed | TickResult::Stopped => tick.logged.ended_ms,
         };
         ticks.retain(|tick| lasts_until(tick) >= since_ms);
-        Ok(ticks.split_off(ticks.len().saturating_sub(count)))
+        ticks.drain(..ticks.len().saturating_sub(count));
+        Ok(ticks)
     }
 
     /// The tick with this `id`, or for `last` the newest that was not skipped.

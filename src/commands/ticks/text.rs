@@ -1,8 +1,9 @@
 //! Renders ticks for a person.
 
-use super::{ListedTick, PersonaTotals};
-use crate::commands::terminal::Terminal;
+use super::{BATCH_TICKS, ListedTick, PersonaTotals};
+use crate::commands::ask::print;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::tick_log::{LoggedCall, LoggedTick, TickDetails, TickResult, Unfinished};
@@ -10,19 +11,35 @@ use zeta_bft_settings::duration::human_duration;
 use zeta_bft_status::wording::reason_text;
 use zeta_bft_untrusted::{printable_line, safe_quote};
 
+const HEADER: [&str; 10] = ["ID", "ENDED", "PERSONA", "RESULT", "TOOK", "CALLS", "TOKENS", "CACHED", "COST", "ANSWER"];
 /// How much of an answer the list shows.
 const ANSWER_CHARS: usize = 80;
 
-/// One row for each tick, and then each persona's totals.
-pub(super) fn list(ticks: &[ListedTick], totals: &[PersonaTotals], since_ms: u64) -> String {
-    let header =
-        ["ID", "ENDED", "PERSONA", "RESULT", "TOOK", "CALLS", "TOKENS", "CACHED", "COST", "ANSWER"].map(str::to_owned);
-    let rows: Vec<_> = [header.to_vec()].into_iter().chain(ticks.iter().flat_map(rows)).collect();
-    // A table that is split to fit the terminal would part each tick from its answer.
-    let table = if ticks.is_empty() { String::new() } else { Terminal::PIPE.table(&rows) + "\n" };
+/// Prints one row for each tick, and then each persona's totals.
+///
+/// The table is not split to fit the terminal, which would part each tick from its answer.
+pub(super) fn print_list(ticks: &[ListedTick], totals: &[PersonaTotals], since_ms: u64) -> Result<(), Failure> {
+    if !ticks.is_empty() {
+        let mut widths = HEADER.map(str::len);
+        for row in ticks.iter().map(row) {
+            widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.len().max(*width));
+        }
+
+        print(&table_line(&HEADER.map(str::to_owned), &widths))?;
+        for batch in ticks.chunks(BATCH_TICKS) {
+            print(&batch.iter().flat_map(rows).map(|row| table_line(&row, &widths)).collect::<String>())?;
+        }
+        print("\n")?;
+    }
 
     let totals: String = totals.iter().map(totals_lines).collect();
-    format!("{table}Since {}:\n{totals}", rfc3339_s(since_ms / 1000))
+    print(&format!("Since {}:\n{totals}", rfc3339_s(since_ms / 1000)))
+}
+
+/// Only the last cell may have other text than ASCII.
+fn table_line(row: &[String], widths: &[usize]) -> String {
+    let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+    format!("{}\n", cells.join("  ").trim_end())
 }
 
 /// The tick's row, and below its answer one for each of its commits.
