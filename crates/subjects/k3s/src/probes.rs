@@ -21,6 +21,7 @@ pub(crate) mod address_conflict;
 mod clock_sync;
 pub mod dns;
 pub(crate) mod endpoint;
+mod file_reader;
 pub(crate) mod flannel;
 pub(crate) mod listener;
 pub mod node;
@@ -38,8 +39,7 @@ pub(crate) mod tls;
 
 use crate::collector::files::{FileFacts, K3sFileChecker};
 use crate::collector::report::fingerprint::Fingerprint;
-use crate::collector::report::network::HostNetwork;
-use crate::collector::report::{CollectedFile, ReportRejection, RestartFacts, RootDetails, RootFacts, SeenRun};
+use crate::collector::report::{CollectedFile, RestartFacts, RootDetails, RootFacts, SeenRun};
 use crate::collector::worker::BlockingWorker;
 use crate::log::fatal::parse_invocation_id;
 use crate::settings::config::K3sConfig;
@@ -50,6 +50,7 @@ use crate::settings::{K3sSettings, NodeRole, SettingsError};
 use address_conflict::AddressConflict;
 use clock_sync::ClockSyncProber;
 use endpoint::Endpoint;
+use file_reader::{DiskFacts, SampleFileReader};
 use flannel::{LinkWatch, network_obstacle};
 use futures_util::future::join_all;
 use listener::ListenerLookup;
@@ -68,7 +69,6 @@ use tls::{IdentityLoader, TlsIdentity};
 use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
-use zeta_bft_host::polled::PolledFileError;
 
 /// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
 /// look like a hang. `/readyz` covers etcd.
@@ -150,12 +150,6 @@ pub(crate) struct NodeExperience {
     pub(crate) peers: peers::KnownPeers,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) servers: Option<ServerList>,
-}
-
-struct DiskFacts {
-    root: RootFacts,
-    identity: Result<Arc<TlsIdentity>, String>,
-    unreadable: BTreeMap<FactSource, String>,
 }
 
 /// Takes samples of this node's k3s. Dropping it closes its connections.
@@ -657,57 +651,6 @@ impl K3sObserver {
         self.unreadable_sources = read.unreadable;
         read.root
     }
-}
-
-/// Reads those inputs to a sample that come from files. This can block.
-struct SampleFileReader {
-    collector: Option<CollectedFile>,
-    files: K3sFileChecker,
-    identity_loader: IdentityLoader,
-}
-
-impl SampleFileReader {
-    /// Reads the collector's report or, without a valid one, what this process can read itself.
-    fn read(&mut self) -> DiskFacts {
-        let report = self.collector.as_ref().map(|file| (file, file.believed(clock::now())));
-        let (root, unreadable) = match report {
-            Some((_, Ok(mut root))) => {
-                if let Some(fingerprint) = &mut root.details.fingerprint {
-                    fingerprint.host.network = HostNetwork::read();
-                }
-                let unreadable = unreadable_for_collector(&root);
-                (root, unreadable)
-            }
-            Some((file, Err(error))) => {
-                let why = file.rejection_message(&error);
-                let mut files = self.files.look();
-                files.unseen.insert(0, why.clone());
-                // The warden itself reports a collector that does not run.
-                let unreadable = if matches!(error, ReportRejection::File(PolledFileError::Missing)) {
-                    BTreeMap::new()
-                } else {
-                    BTreeMap::from([(FactSource::Report, why)])
-                };
-                (RootFacts { files, ..RootFacts::default() }, unreadable)
-            }
-            None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
-        };
-        DiskFacts { root, identity: self.identity_loader.refresh(), unreadable }
-    }
-}
-
-/// The sources that the collector could not read, each with its error.
-fn unreadable_for_collector(root: &RootFacts) -> BTreeMap<FactSource, String> {
-    let details = &root.details;
-    // The collector adds the journal's error last.
-    let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
-    // Every read of the files that finishes gives a fingerprint.
-    let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
-
-    [(FactSource::Log, log), (FactSource::Files, files)]
-        .into_iter()
-        .filter_map(|(source, why)| Some((source, why?)))
-        .collect()
 }
 
 /// Counts the other servers that were probed, and those that fail, for [`Sample::others`]. A server that cannot be

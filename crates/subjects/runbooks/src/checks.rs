@@ -2,7 +2,7 @@
 //!
 //! A *call* is the warden's request for votes on a subject's runbooks. While the call is open, all preconditions are
 //! checked, at growing intervals. Otherwise only preventive runbooks, which may run on a healthy subject, are checked.
-//! The checks begin anew, at short intervals, as soon as the subject stops being healthy.
+//! The intervals are reset as soon as the subject stops being healthy.
 //! A result counts only for the call under which its check started.
 
 use crate::catalogue::{CatalogueEntry, SCRIPT};

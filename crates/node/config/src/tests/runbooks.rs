@@ -160,32 +160,22 @@ fn on_node(tables: &str) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn a_guarded_k3s_has_four_runbooks_and_the_copies_for_its_rollbacks() {
+fn a_guarded_k3s_has_its_default_runbooks_and_the_copies_for_its_rollbacks() {
+    let mut defaults = vec![
+        "reset-certificate-cache",
+        "restore-cni-config",
+        "restore-host-ports",
+        "restore-node-password",
+        "restore-token",
+        "resync-kube-proxy",
+    ];
     let (enabled, copying) = on_node("");
-    assert_eq!(
-        enabled,
-        [
-            "reset-certificate-cache",
-            "restore-cni-config",
-            "restore-host-ports",
-            "restore-node-password",
-            "restore-token",
-            "resync-kube-proxy"
-        ]
-    );
+    assert_eq!(enabled, defaults);
     assert_eq!(copying, ["restore-node-password", "restore-token", "roll-back-k3s", "roll-back-config"]);
 
     let (enabled, copying) = on_node("[runbooks]\nrestore-token.enabled = false\nroll-back-k3s.enabled = false");
-    assert_eq!(
-        enabled,
-        [
-            "reset-certificate-cache",
-            "restore-cni-config",
-            "restore-host-ports",
-            "restore-node-password",
-            "resync-kube-proxy"
-        ]
-    );
+    defaults.retain(|name| *name != "restore-token");
+    assert_eq!(enabled, defaults);
     assert_eq!(copying, ["restore-node-password", "roll-back-config", "roll-back-token"]);
 }
 

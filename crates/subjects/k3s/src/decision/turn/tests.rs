@@ -1,4 +1,4 @@
-//! Tests whose turn it is to restart, on constructed samples of three servers that nobody has told of each other.
+//! Tests whose turn it is to restart, on constructed samples of three servers without `others`.
 
 use super::*;
 use crate::collector::etcd_address::EtcdAddress;
