@@ -44,7 +44,6 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
 use zeta_bft_backend::suspend::SuspendWatch;
-use zeta_bft_causes::Cause;
 use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
