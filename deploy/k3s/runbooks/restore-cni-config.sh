@@ -14,6 +14,7 @@ check() {
     local started config file newest=''
     started=/run/systemd/units/invocation:$unit
     [[ ! -s $directory/$name ]] || does_not_apply "$name is there"
+    require_no_recent_step
     [[ -L $started && -n $(find /run/flannel/subnet.env -newer "$started" 2>/dev/null) ]] ||
         does_not_apply "flannel has not started in this run of k3s"
 
@@ -36,4 +37,5 @@ run() {
     enter "$directory" || die "$directory is a symbolic link"
     base64 --decode <<<"$copy" | write $name
     echo "restored $directory/$name"
+    record_step
 }

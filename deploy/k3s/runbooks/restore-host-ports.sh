@@ -52,6 +52,7 @@ check() {
         fi
     done
     ((${#lost[@]} > 0)) || does_not_apply "every host port has its rules"
+    require_no_recent_step
 
     # The kubelet brings this chain back within a minute of a reload. Without it, these may not be the tables that k3s uses.
     has_chain iptables mangle KUBE-KUBELET-CANARY || die "iptables shows none of the kubelet's chains"
@@ -76,4 +77,5 @@ run() {
         is_running "$id" || portmap DEL
         echo "restored the host ports of $namespace/$pod"
     done
+    record_step
 }

@@ -21,6 +21,7 @@ check() {
         fi
     done
     ((${#flushed[@]} > 0)) || does_not_apply "kube-proxy has its rules, or will notice their loss by itself"
+    require_no_recent_step
 }
 
 run() {
@@ -31,4 +32,5 @@ run() {
         done
     done
     echo "deleted the chain $canary"
+    record_step
 }
