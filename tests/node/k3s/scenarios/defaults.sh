@@ -40,7 +40,8 @@ an_emptied_token_is_restored() {
     on server test -f $copies/k3s.stamp -a -f $copies/token -a -f $copies/password
     token=$(on server cat "$data/server/token")
     put server "$config" <<<'disable: [traefik, metrics-server, local-storage, gateway-api-crd]'
-    on server truncate --size 0 "$data/server/token"
+    # k3s v1.37 replaces an empty token by itself, but not the zero bytes that a power cut can leave.
+    head --bytes ${#token} /dev/zero | put server "$data/server/token" 600
     on server systemctl restart --no-block k3s
 
     await prints 'runbook restore-token' on server zeta-bft history k3s
