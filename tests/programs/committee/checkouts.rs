@@ -14,7 +14,7 @@ fn shell(dir: &str, script: &str) {
     assert!(output.status.success(), "{script}: {output:?}");
 }
 
-/// The `personas` share the clone `work`. Each tick runs and empties its persona's file `NAME.task`.
+/// The `personas` share the clone `work`. Each tick takes and runs its persona's file `NAME.task`.
 fn start(personas: &[&'static str], options: &str) -> Node {
     let dir = TestDir::new();
     shell(
@@ -24,7 +24,7 @@ fn start(personas: &[&'static str], options: &str) -> Node {
          git checkout -qB main; git commit -qm first --allow-empty; git push -qu origin main; echo >notes",
     );
 
-    let script = "task=$(cat ../$ZETA_BFT_PERSONA.task); : >../$ZETA_BFT_PERSONA.task; eval \"$task\"; echo done";
+    let script = "f=../$ZETA_BFT_PERSONA; mv $f.task $f.taken 2>/dev/null && eval \"$(cat $f.taken)\"; echo done";
     let table = format!("{}\nworking_dir = '{}'\n{options}", tick(script, "200ms"), dir.file("work"));
     let config = personas.iter().fold(Config::default(), |config, name| config.persona(name, table.clone()));
     let config = config.paging(&dir.file("pages"));
