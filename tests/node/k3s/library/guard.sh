@@ -70,6 +70,8 @@ repairs() {
     on "$1" zeta-bft history --json --subject k3s | jq --slurp --raw-output 'map(select(.action) | "\(.action) \(.outcome)") | join(", ")'
 }
 repairs_are() { [[ $(repairs "$1") == "${2-}" ]]; }
+restarts() { repairs "$1" | { grep --only-matching restart || true; } | wc -l; }
+has_restarts() { (($(restarts "$2") == $1)); }
 
 # k3s's budget has two repairs.
 refill_budget() { on "$1" zeta-bft release k3s --reason 'the next test' >/dev/null; }

@@ -92,8 +92,9 @@ a_sole_etcd_server_without_ntp_gets_flannels_file_back() {
     is_healthy server
 
     on server rm "$data/agent/etc/cni/net.d/10-flannel.conflist"
-    await repairs_are server 'restart ok, restart ok'
+    await prints 'restore-cni-config of k3s: helped and was kept' on server zeta-bft history k3s
     await_recovery server
+    fails prints critical pages server
 }
 
 # The nodes share the host's clock, so a certificate from the future stands for a clock in the past.
@@ -115,10 +116,10 @@ a_hang_without_ntp_is_repaired_unless_the_clock_is_behind() {
     on server kill -STOP "$(k3s_pid server)"
 
     await prints 'may not be valid yet' pages server
-    repairs_are server 'restart ok, restart ok'
+    has_restarts 1 server
 
     on server mv /root/valid.crt "$certificate"
-    await repairs_are server 'restart ok, restart ok, restart ok'
+    await has_restarts 2 server
     await_recovery server
 }
 

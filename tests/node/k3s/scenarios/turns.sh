@@ -11,8 +11,6 @@ on_all() {
     done
 }
 
-restarts() { repairs "$1" | { grep --only-matching restart || true; } | wc -l; }
-has_restarts() { (($(restarts "$2") == $1)); }
 probes_services() { prints 'Service at 10.43.0.1:443 answers' explain "$1"; }
 is_active() { on "$1" systemctl is-active --quiet k3s; }
 forwards() { prints 1 on "$1" sysctl --values net.ipv4.ip_forward; }

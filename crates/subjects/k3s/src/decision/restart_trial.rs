@@ -4,6 +4,8 @@
 //! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules, the CNI
 //!   configuration of its own flannel, or a setting of the host. It then waits a minute, or as long as the host's fault
 //!   says. Any other fault may pass by itself, so the wait is longer.
+//! * If what was lost comes back meanwhile, the longer wait applies. For [`RECOVERY_TIME`], the plan still counts as a
+//!   known fix, so that the page waits while the kubelet notices.
 //! * Any doubt prevents the restart: an edit that k3s would load, a veto, or a restart of another server.
 //! * k3s gets its grace period after a start, and again once such an obstacle is gone.
 
@@ -24,6 +26,9 @@ use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState, Verdict
 use zeta_bft_core::protocol::forecast::{RestartObjection, TrialRestart};
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
+/// containerd and the kubelet together take up to 15 s to find a restored CNI configuration, and to say so.
+const RECOVERY_TIME: Duration = Duration::from_secs(30);
+
 /// The parts of the node's configuration, outside the k3s subject, that the restart depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct TrialRestartPolicy {
@@ -42,6 +47,8 @@ pub(super) struct TrialRestartPlanner {
     failing_since: Option<Timestamp>,
     /// Since when this agent has seen nothing that speaks against a restart.
     unopposed_since: Option<Timestamp>,
+    /// When this failure last had a known fix.
+    explained_at: Option<Timestamp>,
 }
 
 impl TrialRestartPlanner {
@@ -53,6 +60,7 @@ impl TrialRestartPlanner {
             run: None,
             failing_since: None,
             unopposed_since: None,
+            explained_at: None,
         }
     }
 
@@ -73,6 +81,7 @@ impl TrialRestartPlanner {
             self.run = sample.run;
             self.failing_since = None;
             self.unopposed_since = None;
+            self.explained_at = None;
         }
 
         // An obstacle counts even before the failure is confirmed.
@@ -92,6 +101,9 @@ impl TrialRestartPlanner {
             self.failing_since = if prospects.is_some() { self.failing_since.or(Some(sample.at)) } else { None };
         }
         self.unopposed_since = if is_unopposed { self.unopposed_since.or(Some(sample.at)) } else { None };
+        if is_known_fix {
+            self.explained_at = Some(sample.at);
+        }
 
         if !is_allowed {
             return None;
@@ -105,6 +117,10 @@ impl TrialRestartPlanner {
             Err(objection) => Err(objection),
         };
 
+        let is_of_this_failure = |at: Timestamp| self.failing_since.is_some_and(|since| since <= at);
+        let is_recovering =
+            self.explained_at.is_some_and(|at| is_of_this_failure(at) && sample.at < at + RECOVERY_TIME);
+        let is_known_fix = is_known_fix || is_recovering;
         Some(match delay {
             Ok(delay) => TrialRestart::At { at_ns: (sample.at + delay).as_nanos(), is_known_fix },
             Err(objection) => TrialRestart::Blocked(objection),

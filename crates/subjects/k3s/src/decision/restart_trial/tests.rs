@@ -20,6 +20,8 @@ struct Case {
     word: UnitWord,
     restartable: Result<RestartFacts, RestartObjection>,
     restores_cni_file: bool,
+    /// The second from which that file is back.
+    cni_file_returns: u64,
 }
 
 impl Case {
@@ -31,6 +33,7 @@ impl Case {
             word: UnitWord::Active,
             restartable: Ok(restartable),
             restores_cni_file: false,
+            cni_file_returns: u64::MAX,
         }
     }
 
@@ -40,14 +43,15 @@ impl Case {
             &self.config,
             TrialRestartPolicy { unknown_fault_wait: Duration::from_mins(5), has_fleet: self.has_fleet },
         );
-        let Self { restartable, restores_cni_file, word, .. } = *self;
-        let prospects = RestartProspects { restartable, restores_cni_file };
+        let Self { restartable, restores_cni_file, cni_file_returns, word, .. } = *self;
 
         (0..840).step_by(5).map(move |second| {
             let mut sample = sample_at(second);
             sample.at = sample.at + Duration::from_secs(second);
             sample.age = Some(Duration::from_secs(second));
             sample.unix += second;
+            let restores_cni_file = restores_cni_file && second < cni_file_returns;
+            let prospects = RestartProspects { restartable, restores_cni_file };
             (second, decide(&mut decider, &sample, &unit(word), prospects))
         })
     }
@@ -103,6 +107,13 @@ fn the_restart_comes_at_the_time_that_the_first_failed_sample_announces() {
         assert_eq!(case.plan_at(200, not_ready_from_200), planned(second, case.restores_cni_file));
         assert_eq!(case.restart(not_ready_from_200).unwrap().0, second);
     }
+}
+
+#[test]
+fn a_restored_cni_file_puts_off_the_restart_at_once_and_the_page_for_half_a_minute() {
+    let case = Case { restores_cni_file: true, cni_file_returns: 210, ..Case::of(SOLE) };
+    let plans = [205, 210, 230, 235].map(|second| case.plan_at(second, not_ready_from_200));
+    assert_eq!(plans, [planned(260, true), planned(500, true), planned(500, true), planned(500, false)]);
 }
 
 #[test]

@@ -79,8 +79,9 @@ impl<C: StatementCodec> Warden<C> {
         if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && transaction.had_fault()) {
             self.unwatch_healthy_subjects(&transaction);
         }
-        let has_worked =
-            verification.has_worked || self.subject(name).proposer.incidents.repairs.has_new_fault_since_repair();
+        // A preventive runbook can start before a fault is agreed. The last repair of the incidents is then an earlier one.
+        let has_new_fault = self.subject(name).proposer.incidents.repairs.has_new_fault_since_repair();
+        let has_worked = verification.has_worked || (has_new_fault && !transaction.runbook.preventive);
         if sample.is_failing()
             && self.is_original_fault_gone(&transaction)
             && (has_worked || self.has_repairable_empty_key(&transaction))
