@@ -65,6 +65,14 @@ a_full_volume_is_named_although_another_hangs() {
     await prints 'Was: the volume data of pod default/db' messages server
 }
 
+a_meter_that_does_not_answer_pages() {
+    on server systemctl kill --signal STOP zeta-bft-volumes.service
+    within 600 page_with ' volumes_unreadable '
+
+    on server systemctl kill --signal CONT zeta-bft-volumes.service
+    await is_resolved server
+}
+
 a_pod_that_fills_the_nodes_disk_is_named() {
     write_in_pod db /uploads "$(kib_to_fill "$images" 92)"
     await page_with eviction_near
@@ -83,5 +91,5 @@ disk_pressure_is_one_page_with_the_amount_and_a_path() {
     throughout 60 fails page_with ' eviction_near '
 }
 
-steps set_up a_full_volume_is_named_although_another_hangs a_pod_that_fills_the_nodes_disk_is_named \
-    disk_pressure_is_one_page_with_the_amount_and_a_path
+steps set_up a_full_volume_is_named_although_another_hangs a_meter_that_does_not_answer_pages \
+    a_pod_that_fills_the_nodes_disk_is_named disk_pressure_is_one_page_with_the_amount_and_a_path
