@@ -15,7 +15,8 @@ manifests=$data/server/manifests
 
 before_reboot() {
     run shell_loops first_switch start_repairs bad_release back_to_loops worker
-    run own_users vm_test change_units renew_credential upgrade persona_runbook roll_back_k3s mistyped_flag advice add_persona go_back
+    run own_users pods_are_watched_by_default vm_test change_units renew_credential upgrade persona_runbook
+    run roll_back_k3s mistyped_flag advice add_persona go_back
 }
 after_reboot() { run boot_earlier_generation go_forward catalogue; }
 
@@ -35,13 +36,22 @@ own_users() {
         zeta.bft.k3s = { enable = true; personaKubeconfig = true; };
         zeta.bft.runbooks.roll-back-k3s.verify = "10s";
         zeta.bft.runbooks.roll-back-config = { verify = "10s"; unedited_for = "1s"; };
-        zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
 END
     nixos-rebuild switch
     apply_manifests
     await_rollout
     await all_work
     await "$(bin_of kubernetes)/kubectl" --kubeconfig /etc/zeta-bft/k3s-personas/kubeconfig get nodes
+}
+
+watches_one_pod() { [[ $(curl --silent http://127.0.0.1:9465/metrics) == *'k3s_pods_watched{subject="k3s"} 1'$'\n'* ]]; }
+
+pods_are_watched_by_default() {
+    kubectl create namespace shop
+    kubectl --namespace shop create serviceaccount default
+    kubectl --namespace shop run web --image images.test/web:1 --overrides '{"spec": {"nodeName": "nixos"}}'
+    await watches_one_pod
+    kubectl --namespace shop delete pod web --force
 }
 
 # The scenarios of tests/services/nixos/vm/script.py. Its switch is part of `change_units`, and its repair of
