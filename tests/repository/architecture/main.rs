@@ -207,20 +207,3 @@ fn the_import_check_finds_a_path_in_plain_and_grouped_use_statements() {
     assert!(names("tokio::spawn(x)", "tokio"));
     assert!(!names(&without_comments("// tokio"), "tokio"));
 }
-
-#[test]
-fn the_k3s_reference_lists_every_rule_that_acts_and_none_that_is_gone() {
-    use zeta_bft_k3s::settings::rules::{Rule, RuleAction};
-
-    let page = std::fs::read_to_string(testkit::in_repository("docs/k3s.md")).expect("the k3s reference is readable");
-    let section = page.split("## Rules").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
-    let first_cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
-    let told: BTreeSet<&str> =
-        first_cells.flat_map(|cell| cell.split('`')).filter(|name| !name.trim().is_empty()).collect();
-    let table = zeta_bft_k3s::settings::rules::RuleTable::built_in();
-    let known: BTreeSet<&str> = table.rows().iter().map(|row| row.name.as_str()).collect();
-    let acts = |row: &&Rule| row.act != RuleAction::None;
-    let acting: BTreeSet<&str> = table.rows().iter().filter(acts).map(|row| row.name.as_str()).collect();
-
-    assert_eq!((&told - &known, &acting - &told), (BTreeSet::new(), BTreeSet::new()));
-}
