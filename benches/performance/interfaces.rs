@@ -1,7 +1,8 @@
 //! Times each command that a running node answers, the scrapes and the status page, on a small node and on the largest,
-//! after few and after many repairs.
+//! after few and after many repairs and ticks.
 //!
 //! The repairs are real. They are made on the large node with short timings, and the defaults return before each measurement.
+//! The ticks are constructed. The larger number nearly fills otto's log.
 
 use crate::storm::MOST_SERVICES;
 use crate::systemd::{DRIVER, install_driver};
@@ -14,7 +15,7 @@ use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
 use zeta_bft_host::clock;
 
-const COMMANDS: [&str; 22] = [
+const COMMANDS: [&str; 28] = [
     "zeta-bft --version",
     "zeta-bft status",
     "zeta-bft status --json",
@@ -29,6 +30,12 @@ const COMMANDS: [&str; 22] = [
     "zeta-bft history --since 1s",
     "zeta-bft history --outages",
     "zeta-bft verify --roster /etc/zeta-bft/roster /var/lib/zeta-bft/warden",
+    "zeta-bft ticks --since 7d",
+    "zeta-bft ticks --since 7d --json",
+    "zeta-bft ticks otto last",
+    "zeta-bft pause otto --for 1h",
+    "zeta-bft resume otto",
+    "zeta-bft tick otto --say benchmark",
     "zeta-bft check-config",
     "zeta-bft targets",
     "zeta-bft apply",
@@ -63,7 +70,8 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     let mut rows = COMMANDS.map(|command| format!("| `{command}` |"));
     let mut header = "| ms |".to_owned();
     let mut repairs = 0;
-    for wanted in [100, crate::trials("ZETA_BFT_REPAIRS", 10_000)] {
+    for (wanted, ticks) in [(100, 3_000), (crate::trials("ZETA_BFT_REPAIRS", 10_000), 30_000)] {
+        write_tick_log(&node, ticks)?;
         configure(&node, MOST_SERVICES, QUICK)?;
         let counts = [wanted - repairs, MOST_SERVICES].map(|count| count.to_string());
         node.exec_within(Duration::from_hours(1), &["bash", "-c", KILLS, "bash", &counts[0], &counts[1]]).expect_ok();
@@ -71,7 +79,7 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
 
         for services in [MOST_SERVICES, 1] {
             configure(&node, services, "")?;
-            let _ = write!(header, " {services} services, {} repairs |", node.history().len());
+            let _ = write!(header, " {services} services, {} repairs, {ticks} ticks |", node.history().len());
             for (row, command) in rows.iter_mut().zip(COMMANDS) {
                 let _ = write!(row, " {} |", time_on_node(&node, command));
             }
@@ -82,6 +90,29 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     println!("{header}\n|---|---|---|---|---|\n{}", rows.join("\n"));
     let peak = node.ask(&["bash", "-c", "exec 2>&1; ulimit -d 16384; zeta-bft doctor >/dev/null; echo $?"]);
     table.plain("Exit code of `doctor` with 16 MiB of data", peak.trim(), "0 or 1");
+    Ok(())
+}
+
+/// Gives otto this many ticks within the last six days, in segments of 500.
+fn write_tick_log(node: &Node, count: u64) -> std::io::Result<()> {
+    let dir = "/var/lib/zeta/otto/.local/state/zeta-bft-last-ticks/otto/otto.list";
+    let step_ms = 6 * 24 * 3_600_000 / count;
+    let first_ms = clock::unix_ms() - count * step_ms;
+    let line = |n: u64| {
+        let answer = format!("Task {n} is done: the retry loop in src/sync.rs now backs off, and its 14 tests pass. ");
+        let tick = serde_json::json!({
+            "ended_ms": first_ms + n * step_ms, "duration_ms": 41_000, "reason": "tick_ok", "answer": answer.repeat(3),
+            "tool_calls": 6, "failed_tool_calls": 0, "tokens": 48_210, "cache_read_tokens": 30_000, "cost_usd": 0.09,
+        });
+        format!("\n{tick}")
+    };
+
+    node.sh(&format!("rm {dir}/*")).expect_ok();
+    for start in (0..count).step_by(500) {
+        let segment = node.file(&format!("{dir}/{}.jsonl", first_ms + start * step_ms));
+        std::fs::write(segment, (start..start + 500).map(line).collect::<String>())?;
+    }
+    node.sh(&format!("chown --reference {dir} {dir}/*")).expect_ok();
     Ok(())
 }
 

@@ -9,7 +9,6 @@ mod supply_chain;
 mod wings;
 mod wrapper_parts;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 struct Source {
