@@ -206,7 +206,7 @@ async fn page_for_open_fault(
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| PageField::new(PageField::RUNBOOK, hint)));
-    text.fields.extend(related::problem_fields(&overview, &notice.topic, &text.headline));
+    text.fields.extend(related::problem_fields(&overview, &notice.topic, &text));
     (text, report.and_then(|report| report.error_digest))
 }
 

@@ -122,7 +122,7 @@ in_observe_mode_lost_host_ports_page() {
     forget_messages worker
     on worker iptables --table nat --flush CNI-HOSTPORT-DNAT
 
-    await prints host_ports pages worker
+    await prints 'host ports' pages worker
     # shellcheck disable=SC2016
     [[ $(pages worker) == *'host ports of default/ingress'*'`kubectl -n default delete pod ingress`'* ]]
     say "pages in observe mode: $(pages worker | cut -d ' ' -f 4 | xargs)"

@@ -8,8 +8,9 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_paging::notice::{Notice, Topic};
 use zeta_bft_runbooks::hints;
 use zeta_bft_status::overview::NodeOverview;
-use zeta_bft_status::page_text::PageField;
+use zeta_bft_status::page_text::{PageField, PageText};
 use zeta_bft_status::problems::{Problem, Severity};
+use zeta_bft_status::response::LineLabel;
 use zeta_bft_untrusted as untrusted;
 
 /// Names the shipped runbooks for the page's warning, or for the k3s rule that a quorum has matched.
@@ -47,20 +48,23 @@ pub(super) fn runbook_hint(
     }
 }
 
-/// The other listed problems that belong in a page on `topic` with this `headline`.
-pub(super) fn problem_fields(
-    overview: &NodeOverview,
-    topic: &Topic,
-    headline: &str,
-) -> impl Iterator<Item = PageField> {
+/// The fields about the other listed problems that belong in the page `text` on `topic`. If it has no next step, it gets
+/// the first of theirs, because it stands for their own pages.
+pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic, text: &PageText) -> Vec<PageField> {
     // A service that has exited has no open file by which to find its disk.
-    let lacks_space = topic.subject.is_some() && headline.contains("No space left on device");
+    let lacks_space = topic.subject.is_some() && text.headline.contains("No space left on device");
     let belongs = move |problem: &&Problem| {
         (lacks_space && problem.cause == Cause::DiskLow) || is_related(overview, problem, topic)
     };
-    let related = overview.problems.iter().filter(belongs);
-    related
-        .map(|problem| PageField::new("Also", untrusted::escape_field_separator(&untrusted::mask::mask(&problem.text))))
+    let related = || overview.problems.iter().filter(belongs);
+    let describe = |problem: &Problem| untrusted::escape_field_separator(&untrusted::mask::mask(&problem.text));
+    let mut fields: Vec<_> = related().map(|problem| PageField::new("Also", describe(problem))).collect();
+
+    let label = LineLabel::NextStep.as_str();
+    if text.fields.iter().all(|field| field.label != label) {
+        fields.extend(related().find_map(|problem| Some(PageField::new(label, problem.next_step.as_ref()?))));
+    }
+    fields
 }
 
 /// Whether `problem` belongs in a page on `topic`. A full disk can cause any fault, so other pages mention it, and its
