@@ -23,7 +23,7 @@ pub mod tail;
 pub mod tunnels;
 
 use crate::settings::pods::PodSettings;
-use fatal::{MAX_RECORDS_AFTER_FATAL, is_shutdown_request, mask_and_truncate};
+use fatal::{MAX_RECORDS_AFTER_FATAL, is_cancellation, is_shutdown_request, mask_and_truncate};
 use klog::OpenKlogRecord;
 use minor::MinorLines;
 use record::{LogRecord, Severity};
@@ -326,7 +326,7 @@ impl ErrorTally {
             .shutdown
             .as_ref()
             .filter(|line| self.shutdown_request_count == 1 && line.is_near_end(usize::MAX, MAX_SHUTDOWN_TIME));
-        let found = fatal.or(shutdown)?;
+        let found = fatal.filter(|fatal| !is_cancellation(&fatal.line)).or(shutdown).or(fatal)?;
         Some(mask_and_truncate(&panic::with_storage_function(&found.line, &self.lines_after_fatal)))
     }
 

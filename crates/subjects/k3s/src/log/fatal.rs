@@ -11,7 +11,8 @@
 //!
 //! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
 //! follows. That error line also counts as fatal ([`SHUTDOWN_REQUEST`]). If one process logs it twice, it is treated as
-//! a quotation and ignored.
+//! a quotation and ignored. The shutdown cancels k3s's other work, which can then end with a fatal line of its own. Such
+//! a [cancellation](is_cancellation) counts only if no cause is found.
 
 use super::klog::{self, is_klog};
 use super::panic;
@@ -100,6 +101,7 @@ pub fn last_fatal(
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
     let mut shutdown: Option<(u32, Fatal)> = None;
+    let mut cancellation: Option<Fatal> = None;
     // The unindented lines that follow the current entry, and the indented ones before those, oldest first.
     let mut stack = VecDeque::new();
     let mut continuations = VecDeque::new();
@@ -116,7 +118,8 @@ pub fn last_fatal(
         }
         let Some(run) = entry.run.as_str().and_then(parse_invocation_id) else { continue };
 
-        if shutdown.as_ref().is_some_and(|(_, cause)| cause.run != run) {
+        let found = shutdown.as_ref().map(|(_, cause)| cause).or(cancellation.as_ref());
+        if found.is_some_and(|found| found.run != run) {
             break;
         }
         if !runs.contains(&run) {
@@ -144,12 +147,14 @@ pub fn last_fatal(
         let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
         if is_shutdown_request(line) {
             match &shutdown {
-                Some((pid, _)) if *pid == process => return Ok(None),
+                Some((pid, _)) if *pid == process => return Ok(cancellation),
                 None if before_end <= MAX_SHUTDOWN_MICROS => {
                     shutdown = Some((process, Fatal { line: mask_and_truncate(line), run }))
                 }
                 _ => {}
             }
+        } else if !kept_running && is_fatal(line) && is_cancellation(line) {
+            cancellation.get_or_insert_with(|| Fatal { line: mask_and_truncate(line), run });
         } else if !kept_running && is_fatal(line) {
             let announced = read_panic_announcement(&mut journal, line, process)?;
             let whole = announced.or_else(|| klog::join_record(line, continuations.make_contiguous()));
@@ -168,7 +173,7 @@ pub fn last_fatal(
         *records_after += usize::from(is_record(line));
     }
 
-    Ok(shutdown.map(|(_, cause)| cause))
+    Ok(shutdown.map(|(_, cause)| cause).or(cancellation))
 }
 
 /// Reads on in `journal` for the record with which `pid` announced the panic in `line`.
@@ -319,6 +324,11 @@ pub(crate) fn is_shutdown_request(line: &str) -> bool {
     line.starts_with("time=") && line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(SHUTDOWN_REQUEST))
 }
 
+/// Whether a line only says that a piece of work was cancelled.
+pub(crate) fn is_cancellation(line: &str) -> bool {
+    line.trim_end_matches('"').ends_with("context canceled")
+}
+
 /// Whether a line starts like an ordinary logrus, klog or zap record.
 fn is_record(line: &str) -> bool {
     line.starts_with("time=") || is_klog(line, b"IWE") || line.starts_with(r#"{"level":"#)
@@ -437,6 +447,19 @@ mod tests {
         assert_eq!(read(&format!("{}{before}", in_order(20))).as_deref(), Some(NO_ROUTE));
         let panics = said_at(121_000_000, 7, "k3s.service", NOW, &"panic: no".into());
         assert_eq!(read(&format!("{panics}{}", in_order(20))).as_deref(), Some("panic: no"), "it ended by that");
+    }
+
+    /// The cancellation was recorded from k3s v1.37.4, whose kubelet had refused a flag.
+    #[test]
+    fn work_that_a_shutdown_has_cancelled_does_not_hide_its_cause() {
+        let cancelled = r#"time="x" level=fatal msg="failed to start controllers: failed to create new server context: failed to create crd 'addons.k3s.cattle.io': context canceled""#;
+        let last = said_at(121_000_000, 7, "k3s.service", NOW, &cancelled.into());
+        let before = entry("k3s.service", BEFORE, &NO_ROUTE.into());
+        assert_eq!(read(&format!("{last}{}", in_order(20))).as_deref(), Some(NO_ROUTE));
+        assert_eq!(read(&format!("{last}{before}")).as_deref(), Some(cancelled));
+
+        let saved = crate::diagnose::input::read_saved_log(format!("{NO_ROUTE}\n{cancelled}\n").as_bytes());
+        assert_eq!(saved.unwrap().runs[0].log.last_error.as_deref(), Some(NO_ROUTE));
     }
 
     #[test]
