@@ -130,7 +130,7 @@ in_observe_mode_lost_host_ports_page() {
 
 k3s_is_no_longer_guarded() {
     on server zeta-bft guard k3s --safe-runbooks &>>"$logs/server.set-up"
-    on server test -s /var/lib/zeta-bft-runbooks/k3s.service/token
+    within 600 on server test -s /var/lib/zeta-bft-runbooks/k3s.service/token
 
     prints 'k3s kubectl delete clusterrolebinding' on server zeta-bft guard --remove k3s
     [[ -z $(on server find /var/lib/zeta-bft-runbooks /etc/zeta-bft /etc/systemd/system/zeta-bft* -name 'k3s*' -not -name '*.removed') ]]
