@@ -172,7 +172,8 @@ pub const ENTRIES: &[CatalogueEntry] = &[
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
         copy: Some(SavedCopy::Token),
-        symptom_rules: &[EXITS],
+        // k3s takes a file of zero bytes for a token, with which it cannot decrypt its datastore.
+        symptom_rules: &[EXITS, &["bootstrap-differs"]],
         ..RESTORE_DEFAULTS
     },
     CatalogueEntry {

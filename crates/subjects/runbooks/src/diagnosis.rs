@@ -110,6 +110,7 @@ mod tests {
             ("port-taken", &["roll-back-config-any"]),
             ("no-network", &["roll-back-k3s-minor", "roll-back-k3s-previous", "roll-back-config-any"]),
             ("token-malformed", &["roll-back-config-any", "restore-token"]),
+            ("bootstrap-differs", &["roll-back-config-any", "restore-token", "roll-back-token"]),
             ("flannel-link-stale", &["delete-flannel-link"]),
             ("disk-full", &["prune-images", "vacuum-journal"]),
             (
