@@ -17,6 +17,9 @@ const COMMITTING_COMMANDS: [&str; 5] = ["am", "cherry-pick", "commit", "merge", 
 /// About 100,000 commands.
 const MAX_BYTES: u64 = 512 << 20;
 
+/// The reflog's time comes from time(2), which lags behind the trace's clock by a tick of the kernel or more.
+const CLOCK_LAG_MS: i64 = 100;
+
 /// A git command that may have made commits.
 #[derive(Debug, PartialEq)]
 pub(super) struct GitCommand {
@@ -62,11 +65,12 @@ fn parse(trace: impl BufRead) -> io::Result<Vec<GitCommand>> {
     for line in trace.split(b'\n') {
         // A power cut may tear a line.
         let Ok(event) = serde_json::from_str::<TraceEvent>(&String::from_utf8_lossy(&line?)) else { continue };
-        let Ok(second) = event.time.parse().map(Timestamp::as_second) else { continue };
+        let Ok(time_ms) = event.time.parse().map(Timestamp::as_millisecond) else { continue };
+        let second = time_ms / 1000;
 
         if event.event == "start" {
-            let command = GitCommand { name: String::new(), arguments: event.argv, seconds: second..=second };
-            commands.insert(event.sid, command);
+            let seconds = (time_ms - CLOCK_LAG_MS) / 1000..=second;
+            commands.insert(event.sid, GitCommand { name: String::new(), arguments: event.argv, seconds });
         } else if let Some(command) = commands.get_mut(&event.sid) {
             command.seconds = *command.seconds.start()..=second;
             let is_ruled_out = match event.event.as_str() {
@@ -112,6 +116,13 @@ mod tests {
             seconds,
         });
         assert_eq!(parse(lines.join("\n").as_bytes()).unwrap(), wanted);
+    }
+
+    #[test]
+    fn a_commit_at_the_start_of_a_second_may_have_the_time_of_the_second_before() {
+        let lines = [event("a", 2, "start", r#""argv":[]"#), event("a", 2, "cmd_name", r#""name":"commit""#)];
+        let trace = lines.join("\n").replace(".500000Z", ".004000Z");
+        assert_eq!(parse(trace.as_bytes()).unwrap()[0].seconds, 1..=2);
     }
 
     proptest::proptest! {
